@@ -107,7 +107,8 @@ impl Api {
 
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
         let response = response.map(|response| response.unwrap_or_else(panic_response).into_response());
-        let response = response.inspect(|response| self.app.note_refusal(method, target, &uri, &attribution, response));
+        let response =
+            response.inspect(|response| self.app.record_refusal(method, target, &uri, &attribution, response));
         let mut response = span.scope(response).await;
 
         // After a 401, a client fetches a new token at once, and gives up if that is refused too. If the user has just

@@ -1,6 +1,7 @@
 //! The files of the repository that a node serves: the console and the manual.
 //!
-//! A release build embeds them. A debug build reads them where it was compiled, so that editing one compiles nothing.
+//! A release build embeds the files. A debug build reads them from the source tree, so that editing one needs no
+//! rebuild.
 
 use std::borrow::Cow;
 use std::{fs, io};
@@ -47,10 +48,10 @@ fn unreadable_file_problem(path: &str, error: &io::Error) -> Problem {
 macro_rules! asset {
     ($($path:literal),+) => {{
         #[cfg(debug_assertions)]
-        let held = concat!(env!("CARGO_MANIFEST_DIR"), "/", $($path),+);
+        let text_or_path = concat!(env!("CARGO_MANIFEST_DIR"), "/", $($path),+);
         #[cfg(not(debug_assertions))]
-        let held = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", $($path),+));
-        $crate::http::asset::Asset(held)
+        let text_or_path = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/", $($path),+));
+        $crate::http::asset::Asset(text_or_path)
     }};
 }
 pub(super) use asset;

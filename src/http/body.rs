@@ -18,13 +18,13 @@ use super::{ErrorCode, Problem};
 use crate::api::Object;
 use crate::text;
 
-/// The time allowed for each [`BYTES_PER_READ_TIMEOUT`] of a request body. A slow link can thus upload a body of any size, while a
-/// slowloris attack has to keep sending data to hold its connection.
+/// The time allowed for each [`BYTES_PER_READ_TIMEOUT`] of a request body. A slow link can thus upload a body of any
+/// size, while a slowloris attack has to keep sending data to hold its connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_PER_READ_TIMEOUT: usize = 16 * 1024;
 
 /// The size limit for JSON request bodies other than publishes. A topic's settings take only a few hundred bytes.
-const SETTINGS_BYTES_MAX: usize = 16 * 1024;
+const JSON_BODY_BYTES_MAX: usize = 16 * 1024;
 
 pub(super) const JSON: &str = "application/json";
 
@@ -37,9 +37,9 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         if media_type(request.headers())? != JSON {
-            return Err(unsupported(JSON));
+            return Err(unsupported_media_type(JSON));
         }
-        let text = read(request.into_body(), SETTINGS_BYTES_MAX, || Ok(())).await?;
+        let text = read(request.into_body(), JSON_BODY_BYTES_MAX, || Ok(())).await?;
         parse(&text).map(Self)
     }
 }
@@ -73,8 +73,8 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
 
 /// The media type of a body, without parameters and in lower case; empty if there is none.
 ///
-/// Requiring a media type prevents forged requests: pages of any origin can send forms and plain text without a CORS preflight, but not
-/// `application/json`.
+/// Requiring a media type prevents forged requests: pages of any origin can send forms and plain text without a CORS
+/// preflight, but not `application/json`.
 pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
     if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
         return Err(Problem::of(ErrorCode::UnsupportedMediaType, "Send the body without Content-Encoding."));
@@ -84,16 +84,17 @@ pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
 }
 
 /// The error for a body with a media type that the route doesn't take.
-pub(super) fn unsupported(expected: &str) -> Problem {
+pub(super) fn unsupported_media_type(expected: &str) -> Problem {
     Problem::of(ErrorCode::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
-/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A slow upload
-/// may outlast its sender's token, so `authenticate` is called after one that took longer than [`READ_TIMEOUT`].
+/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A slow
+/// upload may outlast its sender's token, so `reauthenticate` is called after one that took longer than
+/// [`READ_TIMEOUT`].
 pub(super) async fn read(
     body: Body,
     bytes_max: usize,
-    authenticate: impl FnOnce() -> Result<(), Problem>,
+    reauthenticate: impl FnOnce() -> Result<(), Problem>,
 ) -> Result<Bytes, Problem> {
     if body.size_hint().lower() > u64::try_from(bytes_max).unwrap_or(u64::MAX) {
         return Err(too_large(bytes_max));
@@ -103,7 +104,7 @@ pub(super) async fn read(
     let mut buffer = BodyBuffer::default();
     let first_deadline = Instant::now() + READ_TIMEOUT;
     let mut deadline = first_deadline;
-    let mut step_end = BYTES_PER_READ_TIMEOUT;
+    let mut bytes_due_by_deadline = BYTES_PER_READ_TIMEOUT;
     while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout_problem())? {
         let chunk = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
@@ -113,14 +114,14 @@ pub(super) async fn read(
         buffer.push(chunk);
 
         let bytes = buffer.len();
-        if bytes > step_end {
+        if bytes > bytes_due_by_deadline {
             deadline = Instant::now() + READ_TIMEOUT;
-            step_end = bytes.next_multiple_of(BYTES_PER_READ_TIMEOUT);
+            bytes_due_by_deadline = bytes.next_multiple_of(BYTES_PER_READ_TIMEOUT);
         }
     }
 
     if deadline != first_deadline && Instant::now() > first_deadline {
-        authenticate()?;
+        reauthenticate()?;
     }
 
     let body = buffer.into_bytes();
@@ -131,8 +132,8 @@ pub(super) async fn read(
 
 /// The part of a body that has arrived.
 ///
-/// Even a chunk of one byte keeps a whole read buffer of its connection alive, so chunks are copied and dropped as they arrive.
-/// A body that consists of a single chunk is not copied.
+/// Even a chunk of one byte keeps a whole read buffer of its connection alive, so chunks are copied and dropped as they
+/// arrive. A body that consists of a single chunk is not copied.
 #[derive(Default)]
 pub(super) struct BodyBuffer {
     /// The first chunk, until a second one arrives.
@@ -185,8 +186,8 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Ok::<_, Infallible>(vec![b'x'; bytes_per_second])
         });
-        let authenticate = || if is_revoked { Err(Problem::of(ErrorCode::InvalidToken, "")) } else { Ok(()) };
-        let body = read(Body::from_stream(chunks), usize::MAX, authenticate).await;
+        let reauthenticate = || if is_revoked { Err(Problem::of(ErrorCode::InvalidToken, "")) } else { Ok(()) };
+        let body = read(Body::from_stream(chunks), usize::MAX, reauthenticate).await;
         body.map(|body| body.len()).map_err(|problem| problem.error_code())
     }
 

@@ -38,14 +38,14 @@ macro_rules! catalogue {
                 }
             }
 
-            /// When the error occurs, for the reference.
+            /// Describes when the error occurs, for the manual's list of error codes.
             pub(crate) const fn condition(self) -> &'static str {
                 match self {
                     $(Self::$code => $condition,)*
                 }
             }
 
-            /// What to do about the error, for the reference.
+            /// Describes what to do about the error, for the manual's list of error codes.
             pub(crate) const fn advice(self) -> &'static str {
                 match self {
                     $(Self::$code => $advice,)*
@@ -224,7 +224,8 @@ catalogue! {
     /// The topic has already accepted this `writerSeq` or a higher one, usually from a competing publisher. A retry doesn't get this error as long as the topic remembers its idempotency key.
     /// Stop publishing, so that the messages of two publishers don't get mixed. If you do want to append to the topic's existing messages, publish without `writerSeq`.
     WriterSeqReused: CONFLICT, "writer-seq-reused", "Another writer has come this far";
-    // The status is not 429, which released clients wait out for hours, nor 403, for which they fetch a new token.
+    // `QuotaExceeded` uses the status 409. Released clients would wait for hours after a 429, and would fetch a new
+    // token after a 403.
     /// The user has stored as many bytes, or created as many topics, as the node allows per day.
     /// Tell the user, and try again at the time in the response's `retryAt` field. The `setting` field names the quota. To exempt a backend, give it a token with the `repl.service` claim.
     QuotaExceeded: CONFLICT, "quota-exceeded", "The user's quota is used up";
@@ -242,8 +243,8 @@ impl ErrorCode {
         }
     }
 
-    /// The minimum value of the `Retry-After` header, if a retry may help. An election takes a second or two, while a full
-    /// cluster has room again only after something is deleted or expires.
+    /// The minimum value of the `Retry-After` header, if a retry may help. An election takes a second or two, while a
+    /// full cluster has room again only after something is deleted or expires.
     pub(crate) fn retry_after_seconds(self) -> Option<u64> {
         if matches!(self, Self::TopicsFull | Self::PoliciesFull | Self::SubjectTicketsFull | Self::StorageFull) {
             return Some(60);

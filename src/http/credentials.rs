@@ -1,8 +1,8 @@
 //! Extracts a request's JWT or stream ticket.
 //!
-//! Browsers also send credentials that are meant for others: cookies of other applications, the password of a staging site,
-//! a token that a gateway has added. The page can't remove them, so they are ignored. Cookies are bytes: only the broker's
-//! own names and values have to be text.
+//! Browsers also send credentials that are meant for others: cookies of other applications, the password of a staging
+//! site, a token that a gateway has added. The page can't remove them, so they are ignored. Cookies are bytes: only the
+//! broker's own names and values have to be text.
 
 use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, COOKIE};
@@ -11,15 +11,16 @@ use axum::http::request::Parts;
 use super::request_kind::RequestKind;
 use super::{ErrorCode, Problem};
 
-/// Holds a token for pages that use a native `EventSource`, which can't send headers. Because of its prefix, browsers
-/// accept and send it only over TLS.
+/// The name of the cookie that holds the token for a native `EventSource`, which can't send headers. Because of the
+/// `__Secure-` prefix, browsers accept and send it only over TLS.
 pub(super) const COOKIE_NAME: &str = "__Secure-repl_token";
 
-/// Limit on token cookies per request, since each costs a signature check. Several hosts and paths of a site may have set one.
+/// Limit on token cookies per request, since each costs a signature check. Several hosts and paths of a site may have
+/// set one.
 const COOKIES_MAX: usize = 8;
 
 /// The query parameter for tickets.
-pub(super) const TICKET: &str = "ticket";
+pub(super) const TICKET_PARAMETER: &str = "ticket";
 
 /// Returns the `ticket` query parameter of a stream request. Other requests can't authenticate with a ticket.
 pub(super) fn ticket(parts: &Parts) -> Option<String> {
@@ -27,12 +28,12 @@ pub(super) fn ticket(parts: &Parts) -> Option<String> {
         return None;
     }
     let query = parts.uri.query()?;
-    let mut tickets = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == TICKET);
+    let mut tickets = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == TICKET_PARAMETER);
     tickets.next().map(|(_, ticket)| ticket.into_owned())
 }
 
 /// The token in `Authorization`. Schemes other than `Bearer` are ignored, since they are meant for others.
-pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+pub(super) fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let credentials =
         headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| value.to_str().ok()?.split_once(' '));
     let mut tokens =
@@ -44,17 +45,17 @@ pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 }
 
 /// The tokens in cookies.
-pub(super) fn cookies(headers: &HeaderMap) -> Vec<&str> {
-    cookies_named(headers, COOKIE_NAME)
+pub(super) fn cookie_tokens(headers: &HeaderMap) -> Vec<&str> {
+    tokens_in_cookies_named(headers, COOKIE_NAME)
 }
 
-pub(super) fn cookies_named<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
+pub(super) fn tokens_in_cookies_named<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
     let cookies = headers.get_all(COOKIE).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    cookies.filter_map(|cookie| token_in(cookie, name)).take(COOKIES_MAX).collect()
+    cookies.filter_map(|cookie| token_in_cookie(cookie, name)).take(COOKIES_MAX).collect()
 }
 
 /// The token in a cookie, if it has this name.
-fn token_in<'a>(cookie: &'a [u8], name: &str) -> Option<&'a str> {
+fn token_in_cookie<'a>(cookie: &'a [u8], name: &str) -> Option<&'a str> {
     let value = cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"=")?;
     let token = std::str::from_utf8(value).ok()?;
     // Some frameworks write values in quotes (RFC 6265, section 4.1.1).
@@ -76,7 +77,7 @@ mod tests {
     #[test]
     fn only_bearer_tokens_are_used() {
         let token =
-            |values: &[&str]| bearer(&headers(&AUTHORIZATION, values)).map(|token| token.map(str::to_owned)).ok();
+            |values: &[&str]| bearer_token(&headers(&AUTHORIZATION, values)).map(|token| token.map(str::to_owned)).ok();
         let of = |text: &str| Some(Some(text.to_owned()));
         assert_eq!(token(&["Bearer a.b.c"]), of("a.b.c"));
         assert_eq!(token(&["bearer  a "]), of("a"));
@@ -90,7 +91,7 @@ mod tests {
 
     #[test]
     fn token_cookies_are_found_among_any_others() {
-        let tokens = |values: &[&str]| cookies(&headers(&COOKIE, values)).join(" ");
+        let tokens = |values: &[&str]| cookie_tokens(&headers(&COOKIE, values)).join(" ");
         assert_eq!(tokens(&["a=b; __Secure-repl_token=x.y=; c", "d=e"]), "x.y=");
         assert_eq!(
             tokens(&["city=Orléans; q=\"a;b\"; =; __Secure-repl_token=\"x\"", "é", "__Secure-repl_token=y"]),
@@ -101,6 +102,6 @@ mod tests {
             ""
         );
         assert_eq!(tokens(&["__Secure-repl_token=é"]), "é", "the value is returned even if it isn't a valid token");
-        assert_eq!(cookies(&headers(&COOKIE, &["__Secure-repl_token=x; "].repeat(100))).len(), COOKIES_MAX);
+        assert_eq!(cookie_tokens(&headers(&COOKIE, &["__Secure-repl_token=x; "].repeat(100))).len(), COOKIES_MAX);
     }
 }

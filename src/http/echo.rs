@@ -1,13 +1,13 @@
 //! Bounds how much of a request its response repeats.
 //!
-//! A response stays in memory until its client reads it, and one HTTP/2 connection can leave 256 responses unread. Names and ids
-//! have limits of their own, so only text that hasn't been parsed into one needs the limits here.
+//! A response stays in memory until its client reads it, and one HTTP/2 connection can leave 256 responses unread.
+//! Names and ids have limits of their own, so only text that hasn't been parsed into one needs the limits here.
 
 use axum::http::HeaderValue;
 use axum::http::header::{ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN};
 use axum::response::Response;
 
-/// Enough for a scheme, the longest host name and a port.
+/// The size limit for an origin that a response echoes. It fits a scheme, the longest host name and a port.
 pub(super) const ORIGIN_BYTES_MAX: usize = 300;
 
 /// The size limit for the header names that a CORS preflight response echoes. It fits 100 names of 40 characters.
@@ -20,7 +20,7 @@ const PARAMETER_NAME_BYTES_MAX: usize = 255;
 const ERROR_TEXT_BYTES_MAX: usize = 1024;
 
 /// Truncates the name of a query parameter, so that an error response can quote it.
-pub(super) fn truncate_name(name: &str) -> &str {
+pub(super) fn truncate_parameter_name(name: &str) -> &str {
     name.split_at(name.floor_char_boundary(PARAMETER_NAME_BYTES_MAX)).0
 }
 
@@ -45,7 +45,8 @@ pub(super) fn bound_cors_headers(response: &mut Response) {
         if value.len() > bytes_max {
             headers.remove(name);
         } else {
-            // A mirrored value can be a slice of the buffer with the whole request head, and would keep that buffer alive.
+            // A mirrored value can be a slice of the buffer with the whole request head, and would keep that buffer
+            // alive.
             *value = HeaderValue::from_bytes(value.as_bytes()).expect("the bytes are those of a valid header");
         }
     }

@@ -35,9 +35,9 @@ pub struct Metrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     /// Latencies of successful publishes.
-    publishes: DurationHistogram,
+    publish_latencies: DurationHistogram,
     /// The number of failed publishes.
-    refused: Counter,
+    failed_publishes: Counter,
     in_flight: Gauge,
     streams: Gauge,
     streams_opened: Family<OutcomeLabels, Counter>,
@@ -48,7 +48,7 @@ pub struct Metrics {
     messages: Family<OutcomeLabels, Counter>,
     problems: Family<ProblemLabels, Counter>,
     tokens_refused: Family<ReasonLabels, Counter>,
-    refusals: Family<LimitLabels, Counter>,
+    limit_refusals: Family<LimitLabels, Counter>,
     recent_refusals: Arc<Refusals>,
     was_forwarded_without_auth: Arc<AtomicBool>,
 }
@@ -96,11 +96,11 @@ pub(super) enum StreamResult {
     /// The request was served as a long poll.
     Polled,
     /// The node can't serve streams now.
-    Refused,
+    NotServing,
     /// The client has too many open streams.
-    TooMany,
+    ClientStreamLimit,
     /// The node, or the client's address, has no connection left for streams.
-    Full,
+    ConnectionLimit,
     /// The node shed the stream because it is overloaded.
     Overloaded,
 }
@@ -110,8 +110,8 @@ impl Metrics {
         let metrics = Self {
             requests: Family::default(),
             durations: Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS_SECONDS)),
-            publishes: DurationHistogram::default(),
-            refused: Counter::default(),
+            publish_latencies: DurationHistogram::default(),
+            failed_publishes: Counter::default(),
             in_flight: Gauge::default(),
             streams: Gauge::default(),
             streams_opened: Family::default(),
@@ -122,7 +122,7 @@ impl Metrics {
             messages: Family::default(),
             problems: Family::default(),
             tokens_refused: Family::default(),
-            refusals: Family::default(),
+            limit_refusals: Family::default(),
             recent_refusals: Arc::default(),
             was_forwarded_without_auth: Arc::default(),
         };
@@ -152,7 +152,7 @@ impl Metrics {
         let help = "Rejected tokens and stream tickets (short-lived URL credentials), by reason";
         registry.register("tokens_refused", help, metrics.tokens_refused.clone());
         let help = "Connections, streams and requests rejected by a limit, labelled with the limit's setting";
-        registry.register("refusals", help, metrics.refusals.clone());
+        registry.register("refusals", help, metrics.limit_refusals.clone());
         metrics
     }
 
@@ -171,9 +171,9 @@ impl Metrics {
                 self.polls.inc();
                 return;
             }
-            StreamResult::Refused => "refused",
-            StreamResult::TooMany => "too_many",
-            StreamResult::Full => "full",
+            StreamResult::NotServing => "refused",
+            StreamResult::ClientStreamLimit => "too_many",
+            StreamResult::ConnectionLimit => "full",
             StreamResult::Overloaded => "overloaded",
         };
         self.streams_opened.get_or_create(&OutcomeLabels { result }).inc();
@@ -209,22 +209,22 @@ impl Metrics {
         Counters {
             uptime_ms: 0,
             position: counts.position.get(),
-            publishes: self.publishes.counts(),
-            refused: self.refused.get(),
+            publishes: self.publish_latencies.counts(),
+            refused: self.failed_publishes.get(),
             deliveries: counts.broker.delivered_frames,
             delivered_bytes: counts.broker.delivered_bytes,
             streams: self.streams(),
             connections: self.connections(),
             // How often a subscription fell behind and had to read from history.
             behind: counts.broker.behind,
-            stalled: self.closed(CloseReason::Stalled),
+            stalled: self.closed_connection_count(CloseReason::Stalled),
             fsyncs: counts.log.fsyncs.count(),
             fsync_micros: u64::try_from(counts.log.fsyncs.total().as_micros()).unwrap_or(u64::MAX),
         }
     }
 
     pub(super) fn record_limit_refusal(&self, limit: Limit, client: &dyn Display) {
-        self.refusals.get_or_create(&LimitLabels { setting: limit.setting() }).inc();
+        self.limit_refusals.get_or_create(&LimitLabels { setting: limit.setting() }).inc();
         self.recent_refusals.record(limit, client);
     }
 
@@ -248,7 +248,7 @@ impl Metrics {
     }
 
     /// How many connections were closed for this reason.
-    pub(super) fn closed(&self, reason: CloseReason) -> u64 {
+    pub(super) fn closed_connection_count(&self, reason: CloseReason) -> u64 {
         self.connections_closed.get(&close_reason_labels(reason)).map_or(0, |count| count.get())
     }
 
@@ -282,9 +282,9 @@ impl RequestTimer<'_> {
         let took = self.started.elapsed();
         if PUBLISH_ROUTES.contains(&self.labels) {
             if response.status().is_success() {
-                self.metrics.publishes.record(took);
+                self.metrics.publish_latencies.record(took);
             } else {
-                self.metrics.refused.inc();
+                self.metrics.failed_publishes.inc();
             }
         }
 

@@ -9,8 +9,10 @@
 //!   and each route for the rest.
 //! - Bodies are types of this module, so that what `domain` stores can change its form without changing the API.
 //! - [`Api`] handles requests; [`serve()`] accepts connections. Tests mostly need only the first.
-//! - Each request is classified once, by `request_kind`. Admission, authentication and `retry_later` all use that result.
-//! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
+//! - Each request is classified once, by `request_kind`. Admission, authentication and `retry_later` all use that
+//!   result.
+//! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its
+//!   own.
 //! - Every publish passes the limits in `publish_admission`.
 //! - The console and the manual are for people, and not part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own. Monitors can have a separate listener too.
@@ -72,7 +74,7 @@ pub use self::problem::Problem;
 pub use self::routes::admin::serve_admin;
 pub(crate) use self::routes::admin::serve_admin_while_joining;
 pub use self::serve::serve;
-pub(crate) use self::serve::{ClientPort, serve_behind};
+pub(crate) use self::serve::{ClientPort, serve_behind_proxies};
 pub use self::server::Limits;
 pub use self::startup_gate::StartupGate;
 use crate::auth::TokenVerifier;

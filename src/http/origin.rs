@@ -33,8 +33,8 @@ use crate::domain::OriginPattern;
 /// How long browsers may cache a preflight. Chromium caps it at two hours.
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(3600);
 
-/// An origin such as `https://app.example.com` or `capacitor://localhost`, the subdomains `https://*.example.com`, `null`
-/// (local files, sandboxed frames), or `*` for all.
+/// An origin such as `https://app.example.com` or `capacitor://localhost`, the subdomains `https://*.example.com`,
+/// `null` (local files, sandboxed frames), or `*` for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The pattern is `None` for `*`, which allows all origins.
@@ -93,10 +93,12 @@ impl fmt::Display for Origin {
     }
 }
 
-/// How the page's origin relates to the requested one. Browsers send it since 2023.
+/// The header in which a browser says whether a request is same-origin, same-site or cross-site. Browsers have sent it
+/// since 2023.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// The CORS rules. Pages of an allowed origin may send any header: tracing and the like add their own.
+/// Builds the CORS layer. Pages of an allowed origin may send any header, since tools such as tracing libraries add
+/// their own.
 pub(super) fn cors(options: &Options) -> CorsLayer {
     let configured = &options.cors_origins;
     let is_open = configured.iter().any(Origin::is_any);
@@ -107,7 +109,10 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         (AllowOrigin::any(), vec![])
     } else {
         let configured = configured.clone();
-        (AllowOrigin::predicate(move |origin, _| is_local(origin) || contains(&configured, origin)), vec![ORIGIN])
+        (
+            AllowOrigin::predicate(move |origin, _| is_local(origin) || matches_any_origin(&configured, origin)),
+            vec![ORIGIN],
+        )
     };
 
     let mut exposed = vec![DATE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE, REPL_TIME];
@@ -128,13 +133,14 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         .max_age(PREFLIGHT_MAX_AGE)
 }
 
-/// Whether a page may read responses to requests with credentials, which some libraries always send. [`check_cookie`] decides
-/// separately whether the page's cookies are accepted.
+/// Whether a page may read responses to requests with credentials, which some libraries always send.
+/// [`check_cookie_origin`] decides separately whether the page's cookies are accepted.
 fn may_send_credentials(configured: &[Origin], origin: &HeaderValue) -> bool {
-    is_local(origin) || origin != "null" && contains(configured, origin)
+    is_local(origin) || origin != "null" && matches_any_origin(configured, origin)
 }
 
-/// The origin to send in place of `*`, if all origins are allowed and the page [may send credentials](may_send_credentials).
+/// The origin to send in place of `*`, if all origins are allowed and the page [may send
+/// credentials](may_send_credentials).
 pub(super) fn credentialed_origin(configured: &[Origin], headers: &HeaderMap) -> Option<HeaderValue> {
     headers
         .get(ORIGIN)
@@ -142,7 +148,8 @@ pub(super) fn credentialed_origin(configured: &[Origin], headers: &HeaderMap) ->
         .cloned()
 }
 
-/// Replaces `Access-Control-Allow-Origin: *` with the page's origin, since browsers reject `*` for a request with credentials.
+/// Replaces `Access-Control-Allow-Origin: *` with the page's origin, since browsers reject `*` for a request with
+/// credentials.
 pub(super) fn allow_credentials(page: Option<HeaderValue>, response: &mut Response) {
     let Some(page) = page else { return };
     let headers = response.headers_mut();
@@ -151,13 +158,13 @@ pub(super) fn allow_credentials(page: Option<HeaderValue>, response: &mut Respon
     headers.append(VARY, ORIGIN.into());
 }
 
-fn contains(origins: &[Origin], origin: &HeaderValue) -> bool {
+fn matches_any_origin(origins: &[Origin], origin: &HeaderValue) -> bool {
     let mut patterns = origins.iter().filter_map(|origin| origin.pattern.as_ref());
     origin.to_str().is_ok_and(|origin| patterns.any(|pattern| pattern.matches(origin)))
 }
 
-/// Configured origins whose pages may use cookies. This excludes `null`, which many pages share. The list is empty if `*` is
-/// configured.
+/// Configured origins whose pages may use cookies. This excludes `null`, which many pages share. The list is empty if
+/// `*` is configured.
 fn cookie_origins(options: &Options) -> Vec<Origin> {
     let is_open = options.cors_origins.iter().any(Origin::is_any);
     let specific = options.cors_origins.iter().filter(|origin| !is_open && origin.as_str() != "null");
@@ -166,13 +173,13 @@ fn cookie_origins(options: &Options) -> Vec<Origin> {
 
 /// Refuses the cookie if a foreign page may have sent the request. Browsers send `Origin` with everything but GET and
 /// HEAD, and with those if the page could read the response.
-pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Problem> {
+pub(super) fn check_cookie_origin(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_allowed = match (parts.headers.get(SEC_FETCH_SITE), parts.headers.get(ORIGIN)) {
         // Trust `Sec-Fetch-Site: same-origin`. Unlike comparing `Origin` with `Host`, it works even if a proxy has
         // rewritten `Host`.
         (Some(site), _) if site == "same-origin" => true,
         (site, Some(origin)) => {
-            contains(&cookie_origins(options), origin)
+            matches_any_origin(&cookie_origins(options), origin)
                 || site.is_none() && is_same_origin(origin, &parts.uri, &parts.headers)
         }
         (site, None) => site.is_none_or(|site| site == "none") && parts.method.is_safe(),
@@ -186,11 +193,11 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
     ))
 }
 
-/// Applies [`check_cookie`] to the credentials for forward auth, if a browser sent them. Browsers add cookies and passwords
-/// automatically, and proxies derive further headers from those.
-pub(super) fn check_session(options: &Options, parts: &Parts) -> Result<(), Problem> {
+/// Applies [`check_cookie_origin`] to the credentials for forward auth, if a browser sent them. Browsers add cookies
+/// and passwords automatically, and proxies derive further headers from those.
+pub(super) fn check_session_origin(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_from_browser = [COOKIE, ORIGIN, SEC_FETCH_SITE].iter().any(|name| parts.headers.contains_key(name));
-    if is_from_browser { check_cookie(options, parts) } else { Ok(()) }
+    if is_from_browser { check_cookie_origin(options, parts) } else { Ok(()) }
 }
 
 /// The page's origin, if the request is cross-origin.
@@ -230,8 +237,8 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// The host and port that a request is for. Returns `?`, which is no host's name, if they are invalid. Returns `None` if the
-/// request names no host, which HTTP/1.0 health checks may do, but browsers never do.
+/// The host and port that a request is for. Returns `?`, which is no host's name, if they are invalid. Returns `None`
+/// if the request names no host, which HTTP/1.0 health checks may do, but browsers never do.
 pub(super) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
     let mut named = headers.get_all(HOST).iter();
     match (uri.authority(), named.next(), named.next()) {

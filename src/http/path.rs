@@ -33,7 +33,7 @@ pub(super) struct UserPath {
 pub(super) async fn parameter<T, E>(
     parts: &mut Parts,
     parse: fn(&str) -> Result<T, E>,
-    invalid: ErrorCode,
+    invalid_utf8_code: ErrorCode,
 ) -> Result<T, Problem>
 where
     Problem: From<E>,
@@ -41,7 +41,7 @@ where
     // The router has decoded the parameter. This fails only if the result isn't UTF-8.
     let parameters = RawPathParams::from_request_parts(parts, &())
         .await
-        .map_err(|_| Problem::of(invalid, "Percent-encode the path as UTF-8."))?;
+        .map_err(|_| Problem::of(invalid_utf8_code, "Percent-encode the path as UTF-8."))?;
     let (_, text) = parameters.iter().next().expect("only used in routes with a parameter");
     Ok(parse(text)?)
 }

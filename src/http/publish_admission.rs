@@ -1,7 +1,8 @@
 //! The limits that a publish has to pass, whichever route it arrives on.
 //!
-//! They apply in this order: the user's rate of messages, their rate of new topics, the cluster's free space, and the user's
-//! daily quotas. A route validates its messages between these steps, and finally reports the outcome of its write.
+//! They apply in this order: the user's rate of messages, their rate of new topics, the cluster's free space, and the
+//! user's daily quotas. A route validates its messages between these steps, and finally reports the outcome of its
+//! write.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,8 @@ impl<'a> PublishAdmission<'a> {
         let detail = "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. \
                       Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`), which counts \
                       each message of earlier batches, too. A backend needs a token with `repl.service`.";
-        Err(Problem::of(ErrorCode::PublishRate, detail).retry_after(rates.wait(requester.limit_key(), message_count)))
+        Err(Problem::of(ErrorCode::PublishRate, detail)
+            .retry_after(rates.time_until_available(requester.limit_key(), message_count)))
     }
 
     /// Charges the new topics to the requester's creation rate limit: either all of them, or none. An error includes
@@ -64,7 +66,7 @@ impl<'a> PublishAdmission<'a> {
         });
 
         let rates = &app.options.creation_rates;
-        if let Some(max) = rates.burst(requester.limit_key().as_ref())
+        if let Some(max) = rates.burst_size(requester.limit_key().as_ref())
             && let Some(creation) = creations.get(max)
         {
             app.metrics.record_limit_refusal(Limit::CreationRate, requester);
@@ -78,7 +80,10 @@ impl<'a> PublishAdmission<'a> {
                 // Refund the tokens taken so far. Otherwise each retry would drain the bucket again, and it would never
                 // hold enough for all topics.
                 rates.give_back(requester.limit_key(), taken);
-                return Err((*creation, problem.retry_after(rates.wait(requester.limit_key(), creations.len()))));
+                return Err((
+                    *creation,
+                    problem.retry_after(rates.time_until_available(requester.limit_key(), creations.len())),
+                ));
             }
         }
         Ok(())
@@ -114,7 +119,7 @@ impl<'a> PublishAdmission<'a> {
             Err(_) => self.message_count,
         };
         if unused > 0 {
-            self.app.options.publish_rates.refund_unused_tokens(self.requester.limit_key(), self.message_count, unused);
+            self.app.options.publish_rates.refund_token_debt(self.requester.limit_key(), self.message_count, unused);
         }
     }
 }

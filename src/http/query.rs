@@ -16,7 +16,7 @@ pub(super) struct QueryString<T>(pub(super) T);
 
 /// A type that can be parsed from query parameters.
 pub(super) trait FromParameters: Sized {
-    /// Takes the parameters that it knows out of `parameters`.
+    /// Parses this type, and removes the parameters that it uses from `parameters`.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem>;
 }
 
@@ -26,7 +26,7 @@ impl<T: FromParameters, S: Sync> FromRequestParts<S> for QueryString<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let mut parameters = Parameters::parse(parts.uri.query().unwrap_or_default());
         let query = T::from_parameters(&mut parameters)?;
-        parameters.finish()?;
+        parameters.reject_remaining()?;
         Ok(Self(query))
     }
 }
@@ -37,8 +37,8 @@ impl<A: FromParameters, B: FromParameters, C: FromParameters> FromParameters for
     }
 }
 
-/// Names and values that no route has taken yet, in the order in which they were sent. Values are bytes: whether they are
-/// UTF-8 only matters if a route takes them.
+/// Names and values that no route has taken yet, in the order in which they were sent. Values are bytes: whether they
+/// are UTF-8 only matters if a route takes them.
 #[derive(Debug)]
 pub(super) struct Parameters(Vec<(String, Vec<u8>)>);
 
@@ -50,7 +50,7 @@ impl Parameters {
     }
 
     /// The values of a parameter that may be repeated.
-    pub(super) fn all(&mut self, name: &str) -> Result<Vec<String>, Problem> {
+    pub(super) fn take_all(&mut self, name: &str) -> Result<Vec<String>, Problem> {
         let values = self.0.extract_if(.., |(found, _)| found == name);
         values
             .map(|(_, value)| String::from_utf8(value).map_err(|_| invalid(name, "percent-encode it as UTF-8")))
@@ -58,38 +58,38 @@ impl Parameters {
     }
 
     /// All parameters whose names match, with their values as bytes.
-    pub(super) fn matching(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Vec<u8>)> {
+    pub(super) fn take_matching(&mut self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Vec<u8>)> {
         self.0.extract_if(.., |(name, _)| is_wanted(name)).collect()
     }
 
     /// The value of a parameter that may not be repeated.
-    pub(super) fn one(&mut self, name: &str) -> Result<Option<String>, Problem> {
-        let mut values = self.all(name)?;
+    pub(super) fn take_one(&mut self, name: &str) -> Result<Option<String>, Problem> {
+        let mut values = self.take_all(name)?;
         let value = values.pop();
         if values.is_empty() { Ok(value) } else { Err(invalid(name, "give it once")) }
     }
 
-    /// A parameter of any type; `expected` describes it in the error response.
-    pub(super) fn parsed<T: FromStr>(&mut self, name: &str, expected: &str) -> Result<Option<T>, Problem> {
-        self.one(name)?.map(|value| value.parse().map_err(|_| invalid(name, expected))).transpose()
+    /// Removes and parses a parameter. `expected` describes a valid value, for the error response.
+    pub(super) fn take_parsed<T: FromStr>(&mut self, name: &str, expected: &str) -> Result<Option<T>, Problem> {
+        self.take_one(name)?.map(|value| value.parse().map_err(|_| invalid(name, expected))).transpose()
     }
 
-    /// A count from 1 to `max`.
-    pub(super) fn count(&mut self, name: &str, max: usize) -> Result<Option<usize>, Problem> {
+    /// Removes a parameter, and parses it as a number from 1 to `max`.
+    pub(super) fn take_count(&mut self, name: &str, max: usize) -> Result<Option<usize>, Problem> {
         let expected = format!("a number from 1 to {max}");
-        match self.parsed(name, &expected)? {
+        match self.take_parsed(name, &expected)? {
             Some(count) if count < 1 || count > max => Err(invalid(name, &expected)),
             count => Ok(count),
         }
     }
 
     /// Refuses parameters with one of these names, and says what to use instead.
-    pub(super) fn refuse(&self, names: &[&str], advice: &str) -> Result<(), Problem> {
+    pub(super) fn reject_names(&self, names: &[&str], advice: &str) -> Result<(), Problem> {
         let found = self.0.iter().find(|(name, _)| names.contains(&name.as_str()));
         found.map_or(Ok(()), |(name, _)| Err(invalid(name, advice)))
     }
 
-    fn finish(self) -> Result<(), Problem> {
+    fn reject_remaining(self) -> Result<(), Problem> {
         match self.0.first() {
             None => Ok(()),
             Some((name, _)) => Err(invalid(name, "this route doesn't have it")),
@@ -104,11 +104,12 @@ pub(super) fn invalid(name: &str, expected: &str) -> Problem {
 
 /// Builds the error for an invalid query parameter. `advice` must include its final punctuation.
 pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
-    let name = echo::truncate_name(name);
+    let name = echo::truncate_parameter_name(name);
     Problem::of(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
 }
 
-/// Truncates a page to `limit` items, after one more was requested. Returns the last item if there is a next page.
+/// Truncates a page to `limit` items. Callers fetch one extra item to learn whether another page follows. If one does,
+/// this returns the last item kept, after which the next page starts.
 pub(super) fn truncate_page<T>(items: &mut Vec<T>, limit: usize) -> Option<&T> {
     let has_next = items.len() > limit;
     items.truncate(limit);
@@ -120,8 +121,8 @@ pub(super) fn encoded_pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// Decodes `application/x-www-form-urlencoded`. `form_urlencoded` would replace invalid UTF-8, and so might make the
-/// name of another topic.
+/// Decodes `application/x-www-form-urlencoded` into bytes. The `form_urlencoded` crate would replace invalid UTF-8,
+/// which could turn an invalid topic name into the name of another topic.
 pub(super) fn decode(text: &str) -> Cow<'_, [u8]> {
     if text.contains('+') {
         Cow::Owned(percent_decode_str(&text.replace('+', " ")).collect())
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     fn values(query: &str, name: &str) -> Vec<String> {
-        Parameters::parse(query).all(name).expect(query)
+        Parameters::parse(query).take_all(name).expect(query)
     }
 
     #[test]
@@ -149,8 +150,8 @@ mod tests {
     fn unknown_and_invalid_parameters_are_refused_by_name() {
         let problem = |query: &str| {
             let mut parameters = Parameters::parse(query);
-            let count = parameters.count("limit", 10).map(|_| ());
-            count.and_then(|()| parameters.finish()).expect_err(query)
+            let count = parameters.take_count("limit", 10).map(|_| ());
+            count.and_then(|()| parameters.reject_remaining()).expect_err(query)
         };
         for query in ["limit=1&limit=2", "limit=0", "limit=11", "limit=-1", "limit=x", "limit="] {
             assert_eq!(problem(query).error_code(), ErrorCode::InvalidQuery, "{query}");
@@ -160,14 +161,17 @@ mod tests {
 
     #[test]
     fn an_error_quotes_only_the_start_of_a_long_name() {
-        assert_eq!(Parameters::parse(&"é".repeat(30_000)).finish(), Parameters::parse(&"é".repeat(127)).finish());
+        assert_eq!(
+            Parameters::parse(&"é".repeat(30_000)).reject_remaining(),
+            Parameters::parse(&"é".repeat(127)).reject_remaining()
+        );
     }
 
     #[test]
     fn invalid_utf8_is_refused_where_a_route_takes_it() {
         let mut parameters = Parameters::parse("t=%ff&u=1&%ff=2");
-        assert_eq!(parameters.all("t"), Err(invalid("t", "percent-encode it as UTF-8")));
-        assert_eq!(parameters.one("u"), Ok(Some("1".to_owned())));
-        assert_eq!(parameters.finish(), Err(invalid("\u{fffd}", "this route doesn't have it")));
+        assert_eq!(parameters.take_all("t"), Err(invalid("t", "percent-encode it as UTF-8")));
+        assert_eq!(parameters.take_one("u"), Ok(Some("1".to_owned())));
+        assert_eq!(parameters.reject_remaining(), Err(invalid("\u{fffd}", "this route doesn't have it")));
     }
 }

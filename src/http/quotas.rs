@@ -12,7 +12,8 @@ use crate::domain::{Timestamp, TopicName};
 use crate::node::{CreationLock, Stored, WriteGrowth};
 use crate::state::TopicMessages;
 
-/// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so nothing is refunded.
+/// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so nothing is
+/// refunded.
 #[derive(Debug)]
 #[must_use = "settle it with the outcome of the write"]
 pub(super) struct QuotaCharge<'a> {
@@ -23,8 +24,8 @@ pub(super) struct QuotaCharge<'a> {
 }
 
 impl App {
-    /// Waits for other writes that are creating these missing topics, so that only one is charged for each. Call it before the
-    /// limits on creations are checked, and keep the result until the write has ended.
+    /// Waits for other writes that are creating these missing topics, so that only one is charged for each. Call it
+    /// before the limits on creations are checked, and keep the result until the write has ended.
     pub(super) async fn lock_topic_creation(
         &self,
         requester: &Requester,
@@ -115,7 +116,7 @@ impl Problem {
 fn has_quotas(caller: &Caller) -> bool {
     match caller {
         Caller::Unrestricted => false,
-        Caller::Anonymous(_) | Caller::Unidentified(..) => true,
+        Caller::Anonymous(_) | Caller::UnusableCookies(..) => true,
         Caller::Authenticated(credential) => !credential.acts_for_all_users(),
     }
 }

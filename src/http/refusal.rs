@@ -2,7 +2,7 @@
 //! of identified users, and refused publishes other than those to the Mercure hub.
 //!
 //! This module inspects finished responses, so no route can forget to report a refusal. The code that verifies a
-//! credential identifies the user through an [`RefusalAttribution`].
+//! credential identifies the user through a [`RefusalAttribution`].
 
 use std::sync::Arc;
 
@@ -22,12 +22,14 @@ use crate::domain::{Pattern, Timestamp, TopicName, UserId};
 /// The length limit for an error text that is kept for diagnosis, since the text may quote a long request.
 const DETAIL_CHARS_MAX: usize = 200;
 
-/// A request extension: whose request it is, and a reason to refuse it that the response doesn't reveal.
+/// A request extension in which authentication stores the user and the true reason for a refusal, which the response
+/// may hide. Both are used for the log and for diagnosis.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RefusalAttribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
 
 impl RefusalAttribution {
-    /// Replaces the request's attribution. Pass only a subject that a signature, a ticket or the application vouches for.
+    /// Replaces the request's attribution. Pass only a subject that a signature, a ticket or the application vouches
+    /// for.
     pub(super) fn set(parts: &Parts, subject: Option<&str>, reason: Option<RefusalReason>) {
         if let Some(Self(slot)) = parts.extensions.get() {
             *slot.lock() = (subject.and_then(|subject| UserId::parse(subject).ok()), reason);
@@ -47,14 +49,14 @@ pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
     problem.error_code() == ErrorCode::Forbidden || parts.extensions.get().is_some_and(is_hidden)
 }
 
-/// A response extension: the topic of each line of a refused publish to many topics. An entry is `None` if its line has no
-/// valid topic.
+/// A response extension: the topic of each line of a refused publish to many topics. An entry is `None` if its line has
+/// no valid topic.
 #[derive(Clone, Debug)]
 pub(super) struct RefusedBatchTopics(pub(super) Vec<Option<TopicName>>);
 
 impl App {
     /// Logs and records the response, if it is a refusal.
-    pub(super) fn note_refusal(
+    pub(super) fn record_refusal(
         &self,
         method: &str,
         target: Target,
@@ -70,7 +72,7 @@ impl App {
         };
         let (user, hidden_reason) = attribution.0.lock().clone();
         if method == "POST" {
-            self.note_refused_publish(route, uri, hidden_reason.as_ref(), response);
+            self.record_refused_publish(route, uri, hidden_reason.as_ref(), response);
         }
 
         let is_stream = kind.is_stream() && method == "GET";
@@ -101,8 +103,15 @@ impl App {
         }
     }
 
-    /// Records a refused publish without the problem's detail, which may quote a message that admins aren't allowed to read.
-    fn note_refused_publish(&self, route: &str, uri: &Uri, hidden_reason: Option<&RefusalReason>, response: &Response) {
+    /// Records a refused publish without the problem's detail, which may quote a message that admins aren't allowed to
+    /// read.
+    fn record_refused_publish(
+        &self,
+        route: &str,
+        uri: &Uri,
+        hidden_reason: Option<&RefusalReason>,
+        response: &Response,
+    ) {
         let extensions = response.extensions();
         let topics = match route {
             "/topics/{topic}" => topic_in_path(uri).into_iter().map(Some).collect(),
@@ -129,8 +138,9 @@ impl App {
 }
 
 fn refusal_reason(problem: &Problem) -> RefusalReason {
-    let lacking =
-        ["topic", "match"].into_iter().find_map(|member| parse_topic_or_pattern(member, problem.member(member)?));
+    let lacking = ["topic", "match"]
+        .into_iter()
+        .find_map(|member| parse_topic_or_pattern(member, problem.extra_string_field(member)?));
     match (problem.error_code(), lacking) {
         (ErrorCode::Forbidden, Some(name)) => RefusalReason::Forbidden(name),
         (ErrorCode::CreationRate, _) => limit_reason(Limit::CreationRate),

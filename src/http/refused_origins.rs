@@ -12,7 +12,8 @@ use tracing::warn;
 use super::echo::ORIGIN_BYTES_MAX;
 use super::{ErrorCode, Problem};
 
-/// Within this interval, each origin is logged once, and at most [`LOGGED_ORIGINS_MAX`] are logged, since anybody can invent origins.
+/// Within this interval, each origin is logged once, and at most [`LOGGED_ORIGINS_MAX`] are logged, since anybody can
+/// invent origins.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const LOGGED_ORIGINS_MAX: usize = 10;
 

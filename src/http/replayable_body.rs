@@ -34,9 +34,9 @@ impl ReplayableBody {
 
     /// Returns a body that yields the buffered bytes again, followed by the bytes that haven't been read yet.
     pub(super) fn replay(&self) -> Body {
-        let mut progress = self.0.lock();
-        let unread = mem::take(&mut progress.unread);
-        let recorded = progress.recorded.take().unwrap_or_default().into_bytes();
+        let mut state = self.0.lock();
+        let unread = mem::take(&mut state.unread);
+        let recorded = state.recorded.take().unwrap_or_default().into_bytes();
         if recorded.is_empty() {
             return unread;
         }
@@ -49,13 +49,13 @@ impl HttpBody for ReplayableBody {
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let mut progress = self.0.lock();
-        let Some(frame) = ready!(Pin::new(&mut progress.unread).poll_frame(cx)?) else {
+        let mut state = self.0.lock();
+        let Some(frame) = ready!(Pin::new(&mut state.unread).poll_frame(cx)?) else {
             // A body must not be polled after its end.
-            progress.unread = Body::empty();
+            state.unread = Body::empty();
             return Poll::Ready(None);
         };
-        if let (Some(recorded), Some(chunk)) = (&mut progress.recorded, frame.data_ref()) {
+        if let (Some(recorded), Some(chunk)) = (&mut state.recorded, frame.data_ref()) {
             recorded.push(chunk.clone());
         }
         Poll::Ready(Some(Ok(frame)))

@@ -1,4 +1,5 @@
-//! Classifies each request once, before it is routed. No other code decides from a URL whether a request is for a stream.
+//! Classifies each request once, before it is routed. No other code decides from a URL whether a request is for a
+//! stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,7 @@ impl RequestKind {
         if route == StreamRoute::Hub {
             return Self::HubStream;
         }
-        if route == StreamRoute::Many && query == "check=buffering" {
+        if route == StreamRoute::MultiTopic && query == "check=buffering" {
             return Self::BufferingCheck;
         }
 
@@ -66,7 +67,7 @@ impl RequestKind {
         for (name, value) in query::encoded_pairs(query) {
             match &*query::decode(name) {
                 b"format" if *query::decode(value) == *b"raw" => return Self::RawStream,
-                b"wait" if route == StreamRoute::Many => wait = parse_wait(&query::decode(value)),
+                b"wait" if route == StreamRoute::MultiTopic => wait = parse_wait(&query::decode(value)),
                 _ => {}
             }
         }
@@ -78,18 +79,18 @@ impl RequestKind {
 /// path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamRoute {
-    One,
-    Many,
+    SingleTopic,
+    MultiTopic,
     Hub,
 }
 
 impl StreamRoute {
-    const ALL: [Self; 3] = [Self::One, Self::Many, Self::Hub];
+    const ALL: [Self; 3] = [Self::SingleTopic, Self::MultiTopic, Self::Hub];
 
     pub(crate) fn path(self) -> &'static str {
         match self {
-            Self::One => "/topics/{topic}/sse",
-            Self::Many => "/sse",
+            Self::SingleTopic => "/topics/{topic}/sse",
+            Self::MultiTopic => "/sse",
             Self::Hub => mercure::PATH,
         }
     }

@@ -61,7 +61,8 @@ impl Requester {
         }
     }
 
-    /// A Mercure client: it is limited by IP address, and has no access to any topic.
+    /// Creates the requester for a client of the Mercure hub. It has no access to ordinary topics, and is limited by IP
+    /// address unless it is a service.
     pub(super) fn for_mercure_client(parts: &Parts, grants: Option<&Grants>) -> Self {
         let nobody = Arc::new(Principal::anonymous(Rights::default()));
         Self::new(Caller::Anonymous(Arc::new(nobody.into())), grants.is_some_and(|grants| grants.is_service), parts)
@@ -83,7 +84,7 @@ impl Requester {
     pub(super) fn subscriber(&self) -> Subscriber {
         let address = self.remote.map(|remote| remote.address);
         let auth = self.caller.stream_auth();
-        let key = self.caller.key();
+        let key = self.caller.verification_key();
         Subscriber {
             auth,
             key,
@@ -145,7 +146,7 @@ impl App {
             "Nothing was created. Create topics and tickets more slowly: the request exceeds the limit for one user \
              (`--max-creation-rate`). To exempt a backend, give it a token with `repl.service`.",
         )
-        .retry_after(self.options.creation_rates.wait(requester.limit_key(), 1)))
+        .retry_after(self.options.creation_rates.time_until_available(requester.limit_key(), 1)))
     }
 
     /// Records a write that a limit of the cluster has refused.

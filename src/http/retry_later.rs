@@ -1,7 +1,7 @@
 //! The beginning of a stream, and the response if a stream can't be served now.
 //!
-//! A native `EventSource` gives up permanently on any status but 200. So a stream is refused with a status only if a retry
-//! can't help; otherwise the response is a 200 that only says when to reconnect. A raw stream gets a 503 instead,
+//! A native `EventSource` gives up permanently on any status but 200. So a stream is refused with a status only if a
+//! retry can't help; otherwise the response is a 200 that only says when to reconnect. A raw stream gets a 503 instead,
 //! because its reader would mistake a 200 for an empty answer.
 
 use std::ops::RangeInclusive;
@@ -18,13 +18,14 @@ use crate::broker::frame;
 
 /// The SSE `retry` delay. It is random, so that the clients of a node that stopped don't reconnect at
 /// the same moment.
-const RETRY_MS: RangeInclusive<u64> = 1_000..=3_000;
+const RECONNECT_DELAY_MS: RangeInclusive<u64> = 1_000..=3_000;
 
-/// The `retry` delay of a poll. It can be short, since the clients of a node that stopped would have polled soon anyway.
-const POLL_RETRY_MS: RangeInclusive<u64> = 100..=250;
+/// The `retry` delay of a poll. It can be short, since the clients of a node that stopped would have polled soon
+/// anyway.
+const POLL_RECONNECT_DELAY_MS: RangeInclusive<u64> = 100..=250;
 
-/// These headers keep proxies from delaying events: nginx buffers without `X-Accel-Buffering`, and some proxies compress
-/// without `no-transform`.
+/// These headers keep proxies from delaying events: nginx buffers without `X-Accel-Buffering`, and some proxies
+/// compress without `no-transform`.
 pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
     (CONTENT_TYPE, "text/event-stream; charset=utf-8"),
     (CACHE_CONTROL, "no-store, no-transform"),
@@ -93,8 +94,8 @@ impl IntoResponse for RetryLater {
     }
 }
 
-/// The first bytes of a stream: a comment, so that proxies forward the headers, and when to reconnect after the end. No
-/// blank line follows: several clients take one for an event.
+/// The first bytes of a stream: an SSE comment, so that proxies forward the headers, and the `retry` delay. No blank
+/// line follows, because several clients would mistake it for an event.
 pub(super) fn preamble(kind: RequestKind) -> String {
     let mut text = frame::COMMENT.to_owned();
     frame::retry(default_reconnect_delay(kind), &mut text);
@@ -102,6 +103,6 @@ pub(super) fn preamble(kind: RequestKind) -> String {
 }
 
 fn default_reconnect_delay(kind: RequestKind) -> Duration {
-    let range = if matches!(kind, RequestKind::Poll { .. }) { POLL_RETRY_MS } else { RETRY_MS };
+    let range = if matches!(kind, RequestKind::Poll { .. }) { POLL_RECONNECT_DELAY_MS } else { RECONNECT_DELAY_MS };
     Duration::from_millis(fastrand::u64(range))
 }

@@ -25,11 +25,12 @@ pub async fn serve(
     stop: CancellationToken,
     stream_runtime: Handle,
 ) {
-    serve_behind(Proxies::default(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime).await;
+    serve_behind_proxies(Proxies::default(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime)
+        .await;
 }
 
 /// Serves the API on `listener` until `stop`, and trusts the client addresses that `proxies` forward.
-pub(crate) async fn serve_behind(
+pub(crate) async fn serve_behind_proxies(
     proxies: Proxies,
     listener: TcpListener,
     tls: Option<Acceptor>,

@@ -120,7 +120,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     if credentials.is_empty() {
         return Ok(None);
     }
-    origin::check_session(&app.options, parts)?;
+    origin::check_session_origin(&app.options, parts)?;
 
     let remote = parts.extensions.get::<Remote>();
     let arrival = Arrival {
@@ -177,14 +177,14 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
         return None;
     }
     let mut parameters = Parameters::parse(parts.uri.query()?);
-    let token: PollToken = parameters.one("poll").ok()??.parse().ok()?;
-    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.all(name).ok());
+    let token: PollToken = parameters.take_one("poll").ok()??.parse().ok()?;
+    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
     Some(format!("{} {selection:?}", token.series))
 }
 
 /// Returns the skipped session check, if that is why the caller is treated as anonymous.
 pub(super) fn skipped_session_check(caller: &Caller, parts: &Parts) -> Option<SkippedSessionCheck> {
-    if !matches!(caller, Caller::Unidentified(..)) {
+    if !matches!(caller, Caller::UnusableCookies(..)) {
         return None;
     }
     let retry_after = *parts.extensions.get::<Arc<SessionContext>>()?.auth_retry_delay.get()?;
@@ -201,7 +201,7 @@ fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphor
     };
     connection.admit_pending_stream().map_err(|limit| {
         app.metrics.record_limit_refusal(limit, remote);
-        app.metrics.stream_requested(StreamResult::Full);
+        app.metrics.stream_requested(StreamResult::ConnectionLimit);
         app.node.overload().expect_retry();
         Problem::retry_later(RequestKind::of(parts))
     })

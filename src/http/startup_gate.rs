@@ -18,11 +18,11 @@ use super::server::{CloseReason, ServiceResponse};
 use super::{Api, Options, Problem, echo, origin};
 use crate::node::Overload;
 
-/// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams are
-/// told to reconnect, and everything else is "not ready". Clones share the API.
+/// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams
+/// are told to reconnect, and everything else is "not ready". Clones share the API.
 #[derive(Clone, Debug)]
 pub struct StartupGate {
-    starting: Router,
+    startup_router: Router,
     classifier: Classifier,
     origins: Arc<[origin::Origin]>,
     api: Arc<OnceLock<Api>>,
@@ -45,9 +45,9 @@ impl StartupGate {
             startup_probe_routes =
                 startup_probe_routes.route("/metrics", get(async || metrics_page::encode_page(&Registry::default())));
         }
-        let starting = startup_probe_routes.clone().fallback(not_ready).layer(origin::cors(options));
+        let startup_router = startup_probe_routes.clone().fallback(not_ready).layer(origin::cors(options));
         Self {
-            starting,
+            startup_router,
             classifier: Classifier::for_streams(),
             origins: options.cors_origins.as_slice().into(),
             api: Arc::default(),
@@ -65,7 +65,8 @@ impl StartupGate {
         self.api.get().map(|api| api.app().node.overload())
     }
 
-    /// Tells the node if a connection was closed or delayed because the node as a whole has too many.
+    /// Informs overload control of a connection that was closed or delayed because the node is overloaded or at its
+    /// connection limit.
     pub(super) fn record_rejection(&self, reason: CloseReason) {
         let Some(overload) = self.overload() else { return };
         if reason == CloseReason::Overloaded {
@@ -86,7 +87,7 @@ impl StartupGate {
             None => {
                 self.classifier.classify(&mut request);
                 let page = origin::credentialed_origin(&self.origins, request.headers());
-                let mut response = self.starting.clone().oneshot(request).await.into_response();
+                let mut response = self.startup_router.clone().oneshot(request).await.into_response();
                 origin::allow_credentials(page, &mut response);
                 echo::bound_cors_headers(&mut response);
                 default_to_no_store(&mut response);

@@ -16,7 +16,7 @@ use crate::state::Ticket;
 
 const RANDOM_BYTES: usize = 32;
 
-pub(super) fn new_text(key: Option<&TokenKey>) -> Result<String, Problem> {
+pub(super) fn generate(key: Option<&TokenKey>) -> Result<String, Problem> {
     let mut bytes = vec![0_u8; RANDOM_BYTES];
     getrandom::fill(&mut bytes).map_err(|error| Problem::internal(&error))?;
     bytes.extend(key.into_iter().flat_map(|key| key.id().to_be_bytes()));
@@ -24,7 +24,7 @@ pub(super) fn new_text(key: Option<&TokenKey>) -> Result<String, Problem> {
 }
 
 /// Looks up the ticket with this text, and returns its identity and permissions.
-pub(super) async fn credential(
+pub(super) async fn look_up_credential(
     app: &App,
     verifier: &TokenVerifier,
     parts: &Parts,

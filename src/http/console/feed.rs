@@ -1,7 +1,7 @@
 //! Cluster status and load for the web console, sent once a second as Server-Sent Events.
 //!
-//! Samples are only taken while a console is open, and shared by all of them. `repl top` reads them too, also from nodes of
-//! other versions.
+//! Samples are only taken while a console is open, and shared by all of them. `repl top` reads them too, also from
+//! nodes of other versions.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -62,7 +62,7 @@ impl Sampler {
     /// The first sample has the whole history, because a separate request for it might reach another node behind a load
     /// balancer.
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
-        let first = to_sse_event(&Sample::take(&app, self.time_ms(), Timestamp::default()));
+        let first = to_sse_event(&Sample::take(&app, self.elapsed_ms(), Timestamp::default()));
         let mut ticks = interval_at(Instant::now() + SAMPLE_INTERVAL, SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -89,12 +89,12 @@ impl Sampler {
             return event.clone();
         }
 
-        let event = to_sse_event(&Sample::take(app, self.time_ms(), Timestamp::now().minus(HISTORY_PER_SAMPLE)));
+        let event = to_sse_event(&Sample::take(app, self.elapsed_ms(), Timestamp::now().minus(HISTORY_PER_SAMPLE)));
         *newest_sample() = Some((Instant::now(), event.clone()));
         event
     }
 
-    fn time_ms(&self) -> u64 {
+    fn elapsed_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }

@@ -50,16 +50,16 @@ struct Cache {
 
 /// Returns `text` in compressed form, and the number of bytes that had to be compressed (0 on a cache hit). `before`
 /// supplies the dictionary, so the result must be sent directly after that fragment.
-pub(super) fn get(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fragment>, usize) {
+pub(super) fn get_or_compress(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fragment>, usize) {
     let dictionary = before.map_or(&[][..], Fragment::next_dictionary);
     let key = (before.map_or(0, |fragment| fragment.next_dictionary_checksum), crc32fast::hash(text), text.len());
-    let known = lock().fragments.get(&key).cloned();
+    let known = lock_cache().fragments.get(&key).cloned();
     if let Some(fragment) = known.filter(|fragment| fragment.dictionary_and_text() == (dictionary, text)) {
         return (fragment, 0);
     }
 
     let fragment = Arc::new(Fragment::new(dictionary, text));
-    let mut cache = lock();
+    let mut cache = lock_cache();
     // If another thread has cached the same fragment meanwhile, that copy stays, since its streams refer to it.
     let fragment = cache
         .fragments
@@ -71,7 +71,7 @@ pub(super) fn get(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fragment>, usi
     (fragment, text.len())
 }
 
-fn lock() -> MutexGuard<'static, Cache> {
+fn lock_cache() -> MutexGuard<'static, Cache> {
     CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -109,7 +109,8 @@ impl Fragment {
         self.uncompressed.split_at(self.uncompressed.len() - self.text_bytes)
     }
 
-    /// The dictionary for the following fragment: the last bytes that a stream has sent, up to the end of this fragment.
+    /// The dictionary for the following fragment: the last bytes that a stream has sent, up to the end of this
+    /// fragment.
     fn next_dictionary(&self) -> &[u8] {
         let bytes = self.text_bytes.clamp(DICTIONARY_BYTES_MIN, DICTIONARY_BYTES_MAX);
         self.uncompressed.split_at(self.uncompressed.len().saturating_sub(bytes)).1

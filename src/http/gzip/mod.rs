@@ -1,12 +1,13 @@
 //! `compress=gzip`: responses that are compressed once for all subscribers.
 //!
-//! A stream is one gzip member (RFC 1952), made of *fragments*: deflate blocks that end at a byte boundary, so that they can follow
-//! each other in any order. A fragment may refer to the text just before it, its *dictionary*. Streams that send the same text after
-//! the same dictionary share the [fragment](fragments), and so none needs a compressor of its own.
+//! A stream is one gzip member (RFC 1952), made of *fragments*: deflate blocks that end at a byte boundary, so that
+//! they can follow each other in any order. A fragment may refer to the text just before it, its *dictionary*. Streams
+//! that send the same text after the same dictionary share the [fragment](fragments), and so none needs a compressor of
+//! its own.
 //!
-//! Compressed sizes can reveal a secret to an attacker who can place their own text next to it. So only the events of one
-//! topic are compressed together. Inboxes are excluded, because users may write to an inbox that they can't read. All other
-//! events are compressed one by one.
+//! Compressed sizes can reveal a secret to an attacker who can place their own text next to it. So only the events of
+//! one topic are compressed together. Inboxes are excluded, because users may write to an inbox that they can't read.
+//! All other events are compressed one by one.
 
 mod fragments;
 #[cfg(test)]
@@ -44,7 +45,7 @@ const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// gets one.
 const SYNC_FLUSH: [u8; 5] = [0, 0, 0, 0xff, 0xff];
 
-/// An empty block that is marked as the last one.
+/// An empty deflate block with the final-block bit set, which ends the compressed data.
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
 /// The smallest event that is compressed individually. A smaller event would hardly shrink.
@@ -57,14 +58,15 @@ const BODY_SLICE_BYTES: usize = 1_000 * COMPRESSED_BYTES_PER_MICROSECOND;
 
 /// Takes the parameter `compress`, and returns whether it asks for gzip.
 pub(super) fn is_requested(parameters: &mut Parameters) -> Result<bool, Problem> {
-    match parameters.one("compress")?.as_deref() {
+    match parameters.take_one("compress")?.as_deref() {
         None => Ok(false),
         Some("gzip") => Ok(true),
         Some(_) => Err(query::invalid("compress", "the only value is `gzip`")),
     }
 }
 
-/// Whether `Accept-Encoding` allows gzip (RFC 9110, section 12.5.3). A client without that header is unlikely to decode it.
+/// Whether `Accept-Encoding` allows gzip (RFC 9110, section 12.5.3). A client without that header is unlikely to decode
+/// it.
 #[derive(Debug)]
 pub(crate) struct AcceptsGzip(pub(crate) bool);
 
@@ -93,8 +95,8 @@ pub(super) fn may_share_dictionary(topic: &TopicName) -> bool {
     !topic.is_inbox()
 }
 
-/// Compresses a whole response body in slices, and charges the CPU time to `cpu_account`. Only one slice is compressed at a
-/// time in the whole process, so that compression delays a publish by at most one slice.
+/// Compresses a whole response body in slices, and charges the CPU time to `cpu_account`. Only one slice is compressed
+/// at a time in the whole process, so that compression delays a publish by at most one slice.
 pub(super) async fn compress(body: &[u8], node: &Node, cpu_account: CpuAccount) -> Vec<u8> {
     const CANNOT_FAIL_REASON: &str = "writing to memory doesn't fail";
     static COMPRESSION_PERMIT: Semaphore = Semaphore::const_new(1);
@@ -120,7 +122,7 @@ pub(super) struct Encoder {
 /// The state of the gzip member that the client has received so far.
 #[derive(Clone, Default)]
 struct GzipState {
-    stage: FramingSent,
+    framing_sent: FramingSent,
     checksum: Hasher,
     /// The uncompressed size modulo 2^32, as the trailer requires.
     bytes: u32,
@@ -138,7 +140,7 @@ enum FramingSent {
 }
 
 /// A compressed chunk.
-pub(super) struct Encoded {
+pub(super) struct CompressedChunk {
     pub(super) chunk: Chunk,
     /// The number of bytes that had to be compressed because they weren't in the cache.
     pub(super) cache_miss_bytes: usize,
@@ -146,7 +148,7 @@ pub(super) struct Encoded {
 
 impl Encoder {
     /// Compresses a chunk. The caller must write every result, in the order of the calls.
-    pub(super) fn encode(&self, chunk: &Chunk) -> Encoded {
+    pub(super) fn encode(&self, chunk: &Chunk) -> CompressedChunk {
         self.lock().encode(chunk)
     }
 
@@ -157,12 +159,12 @@ impl Encoder {
         out.push(&LAST_BLOCK);
         out.push(&sent.checksum.clone().finalize().to_le_bytes());
         out.push(&sent.bytes.to_le_bytes());
-        sent.stage = FramingSent::Trailer;
+        sent.framing_sent = FramingSent::Trailer;
         out.freeze()
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.lock().stage == FramingSent::Trailer
+        self.lock().framing_sent == FramingSent::Trailer
     }
 
     /// Returns a sink that compresses chunks and passes them to `connection`. Every call must pass the same connection.
@@ -198,31 +200,31 @@ impl std::fmt::Debug for Encoder {
 }
 
 impl GzipState {
-    fn encode(&mut self, chunk: &Chunk) -> Encoded {
+    fn encode(&mut self, chunk: &Chunk) -> CompressedChunk {
         let text = chunk.as_ref();
         let last_fragment = self.last_fragment.take();
         self.checksum.update(text);
         self.bytes = self.bytes.wrapping_add(u32::try_from(text.len()).expect("a chunk is far smaller than 4 GiB"));
 
         let Some(topic) =
-            chunk.topic().filter(|topic| may_share_dictionary(topic) && self.stage == FramingSent::Header)
+            chunk.topic().filter(|topic| may_share_dictionary(topic) && self.framing_sent == FramingSent::Header)
         else {
             return self.encode_each_event(text);
         };
 
         // The previous fragment is the dictionary if it has the same topic and is still in memory.
         let before = last_fragment.filter(|(before, _)| before == topic).and_then(|(_, fragment)| fragment.upgrade());
-        let (fragment, cache_miss_bytes) = fragments::get(before.as_deref(), text);
+        let (fragment, cache_miss_bytes) = fragments::get_or_compress(before.as_deref(), text);
         self.last_fragment = Some((topic.clone(), Arc::downgrade(&fragment)));
-        Encoded { chunk: fragment.deflated.clone(), cache_miss_bytes }
+        CompressedChunk { chunk: fragment.deflated.clone(), cache_miss_bytes }
     }
 
-    fn encode_each_event(&mut self, mut text: &[u8]) -> Encoded {
+    fn encode_each_event(&mut self, mut text: &[u8]) -> CompressedChunk {
         let mut out = self.new_chunk_buffer();
         let mut cache_miss_bytes = 0;
         while let Some((small, large, rest)) = split_at_large_event(text) {
             append_uncompressed_blocks(small, &mut out);
-            let (fragment, fresh) = fragments::get(None, large);
+            let (fragment, fresh) = fragments::get_or_compress(None, large);
             out.push(fragment.deflated.as_ref());
             cache_miss_bytes += fresh;
             text = rest;
@@ -232,22 +234,22 @@ impl GzipState {
             append_uncompressed_blocks(text, &mut out);
             out.push(&SYNC_FLUSH);
         }
-        Encoded { chunk: out.freeze(), cache_miss_bytes }
+        CompressedChunk { chunk: out.freeze(), cache_miss_bytes }
     }
 
     /// Returns a buffer for the next chunk. The first buffer starts with the gzip header.
     fn new_chunk_buffer(&mut self) -> ChunkBuffer {
         let mut out = ChunkBuffer::default();
-        if self.stage == FramingSent::Nothing {
+        if self.framing_sent == FramingSent::Nothing {
             out.push(&GZIP_HEADER);
-            self.stage = FramingSent::Header;
+            self.framing_sent = FramingSent::Header;
         }
         out
     }
 }
 
-/// Finds the first event that is worth compressing, and returns the text before it, the event, and the rest. An event ends
-/// with its only blank line.
+/// Finds the first event that is worth compressing, and returns the text before it, the event, and the rest. An event
+/// ends with its only blank line.
 fn split_at_large_event(text: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut start = 0;
     while text.len() - start >= COMPRESSIBLE_EVENT_BYTES_MIN {

@@ -121,7 +121,10 @@ fn a_guess_shrinks_only_beside_a_secret_of_its_own_topic() {
 fn texts_with_the_same_checksum_get_their_own_fragments() {
     let texts = [b"plumless", b"buckeroo"];
     assert_eq!(crc32fast::hash(texts[0]), crc32fast::hash(texts[1]));
-    assert_ne!(fragments::get(None, texts[0]).0.deflated, fragments::get(None, texts[1]).0.deflated);
+    assert_ne!(
+        fragments::get_or_compress(None, texts[0]).0.deflated,
+        fragments::get_or_compress(None, texts[1]).0.deflated
+    );
 }
 
 #[test]

@@ -19,8 +19,9 @@ use crate::http::request_kind::RequestKind;
 use crate::http::{App, ErrorCode, Problem, credentials, echo, origin};
 use crate::mercure::{HubUrl, PATH};
 
-/// How long a stream with an expired cookie is told to retry, since another page or request may renew it. Then it gets 401, which
-/// closes an `EventSource`: pages written for the reference hub renew their cookie when that happens.
+/// For this long after its cookie has expired, a stream is told to reconnect, since another page or request may renew
+/// the cookie. Later it gets 401, which closes an `EventSource`. Pages written for Mercure's reference hub renew their
+/// cookie when that happens.
 const COOKIE_RENEWAL_WINDOW: Duration = Duration::from_secs(60);
 
 /// The hub, and the URL at which a request has reached it.
@@ -84,7 +85,7 @@ impl HubContext {
             Ok(Some(grants))
         };
 
-        if let Some(token) = credentials::bearer(&parts.headers)? {
+        if let Some(token) = credentials::bearer_token(&parts.headers)? {
             return accept(verify(token), false);
         }
 
@@ -97,9 +98,11 @@ impl HubContext {
             return accept(verify(&token), false);
         }
 
-        // Another host of the site, or an earlier visit, may have left another cookie beside the valid one.
+        // A request can carry several token cookies, set by other hosts of the site or by earlier visits. They are
+        // ranked from best to worst: valid, expired or awaiting its key, revoked, and invalid.
         let names = self.hub.cookie_names();
-        let cookies: Vec<_> = names.iter().flat_map(|name| credentials::cookies_named(&parts.headers, name)).collect();
+        let cookies: Vec<_> =
+            names.iter().flat_map(|name| credentials::tokens_in_cookies_named(&parts.headers, name)).collect();
         // `max_by_key` returns the last maximum, so reversing makes the first of equally good cookies win.
         let best = cookies.into_iter().rev().map(verify).max_by_key(|verified| match verified {
             Ok(grants) if app.node.is_revoked(&grants.identity) => (1, None),
@@ -109,7 +112,8 @@ impl HubContext {
             Err(_) => (0, None),
         });
         let Some(verified) = best else { return Ok(None) };
-        origin::check_cookie(&app.options, parts).map_err(|problem| problem.with_code(ErrorCode::InvalidRequest))?;
+        origin::check_cookie_origin(&app.options, parts)
+            .map_err(|problem| problem.with_code(ErrorCode::InvalidRequest))?;
         accept(verified, true)
     }
 
@@ -130,7 +134,8 @@ impl HubContext {
         })
     }
 
-    /// Builds the response. If the request's token was refused, `WWW-Authenticate` points to the hub's metadata (RFC 9728).
+    /// Builds the response. If the request's token was refused, `WWW-Authenticate` points to the hub's metadata (RFC
+    /// 9728).
     pub(super) fn respond(&self, outcome: Result<Response, Problem>) -> Response {
         let mut response = outcome.into_response();
         if let Some(challenge) =

@@ -31,7 +31,7 @@ use crate::mercure::PATH;
 const METADATA_PATH: &str = "/.well-known/oauth-protected-resource/.well-known/mercure";
 
 /// The cookie names of Mercure 1.x and 0.x.
-const COOKIES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorization"];
+const DEFAULT_COOKIE_NAMES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorization"];
 
 /// Keys and settings of the Mercure hub.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub struct Hub {
     pub(crate) serves_tls: bool,
     /// Whether clients without a token get public updates.
     pub(crate) anonymous: bool,
-    /// A configured cookie name, which replaces [`COOKIES`].
+    /// A configured cookie name, which replaces [`DEFAULT_COOKIE_NAMES`].
     pub(crate) cookie: Option<String>,
     /// Settings of the internal topic that stores updates. With presence on, active subscriptions are listed.
     pub(crate) storage_settings: DefaultSettings,
@@ -51,7 +51,7 @@ pub struct Hub {
 
 impl Hub {
     fn cookie_names(&self) -> Vec<&str> {
-        self.cookie.as_deref().map_or_else(|| COOKIES.to_vec(), |name| vec![name])
+        self.cookie.as_deref().map_or_else(|| DEFAULT_COOKIE_NAMES.to_vec(), |name| vec![name])
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) fn adapt_cors(method: &str, is_preflight: bool, response: &mut Respon
 }
 
 #[derive(Serialize)]
-struct Metadata<'a> {
+struct ProtectedResourceMetadata<'a> {
     resource: &'a str,
     bearer_methods_supported: [&'a str; 1],
     authorization_details_types_supported: [&'a str; 1],
@@ -95,7 +95,7 @@ struct Metadata<'a> {
 }
 
 async fn metadata(HubContext { hub, url }: HubContext) -> Response {
-    Json(Metadata {
+    Json(ProtectedResourceMetadata {
         resource: url.as_str(),
         bearer_methods_supported: ["header"],
         authorization_details_types_supported: [AUTHORIZATION_DETAILS_TYPE],

@@ -15,7 +15,7 @@ use crate::http::routes::publish::idempotency_key;
 use crate::http::{App, ErrorCode, Problem, body};
 use crate::mercure::Update;
 
-const FORM: &str = "application/x-www-form-urlencoded";
+const FORM_MEDIA_TYPE: &str = "application/x-www-form-urlencoded";
 
 /// The size limit for a Mercure publish. It is higher than for ordinary messages, since applications send HTML
 /// fragments.
@@ -40,8 +40,8 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
         connection.exempt_backend_from_ip_limits(grants.is_service);
     }
 
-    if body::media_type(&parts.headers)? != FORM {
-        return Err(body::unsupported(FORM).with_code(ErrorCode::InvalidBody));
+    if body::media_type(&parts.headers)? != FORM_MEDIA_TYPE {
+        return Err(body::unsupported_media_type(FORM_MEDIA_TYPE).with_code(ErrorCode::InvalidBody));
     }
     let update = Update::parse(&body::read(body, BODY_BYTES_MAX, || authenticate().map(drop)).await?)?;
     if let Some(topic) = update.envelope.topics().find(|topic| !grants.may_publish(topic)) {
@@ -51,7 +51,8 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
 
     let admission = PublishAdmission::begin(app, &requester, 1)?;
 
-    // Mercure's publishers don't retry. With an idempotency key, the node can do so if the leader fails.
+    // Mercure's publishers don't retry. Every update therefore gets an idempotency key, random if the request has none,
+    // so that the node can safely retry the write if the leader fails.
     let key = idempotency_key(&parts.headers)?;
     let has_key = key.is_some();
     let scope = grants.key_scope();

@@ -82,14 +82,15 @@ async fn open_stream(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Res
     let request = HubStreamRequest {
         filter,
         start,
-        is_complete: first_id.is_some_and(|form| form != InitialEventIdFormat::Line)
+        is_complete: first_id.is_some_and(|form| form != InitialEventIdFormat::UnterminatedIdLine)
             || resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
         subscriptions,
         control_events,
         subscriber: Subscriber { auth, key: grants.and_then(|grants| grants.key.clone()), ..requester.subscriber() },
     };
 
-    let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
+    let opened =
+        app.acquire_stream_permits(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
     if opened.is_ok()
         && let Some(last) = last_subscription
     {
@@ -121,7 +122,7 @@ fn parse_selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector
         };
         let unknown = || {
             invalid_query("Use `match`, `match_exact` or `match_urlpattern`.")
-                .with("parameter", echo::truncate_name(name))
+                .with("parameter", echo::truncate_parameter_name(name))
         };
         named.push((syntax.ok_or_else(unknown)?, text));
     }
@@ -153,8 +154,8 @@ fn parse_selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector
     named.into_iter().map(|(syntax, text)| Ok(Selector::parse(syntax, text, hub)?)).collect()
 }
 
-/// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic. Data that is too large for a
-/// member is left out, so that the listing never makes a stream fail.
+/// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic. Data that is too
+/// large for a member is left out, so that the listing never makes a stream fail.
 fn subscriptions_as_members(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<PresenceUser>, Problem> {
     static TOO_LARGE_WARNING: Once = Once::new();
 

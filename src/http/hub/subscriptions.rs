@@ -17,7 +17,7 @@ use crate::task;
 
 /// The size limit for the requested path, which the response echoes as its `id`. It fits the longest topic selector
 /// with every byte percent-encoded.
-const ID_BYTES_MAX: usize = 13 * 1024;
+const ECHOED_PATH_BYTES_MAX: usize = 13 * 1024;
 
 pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
     context.respond(subscriptions_response(&app, &context, &parts).await)
@@ -39,7 +39,7 @@ async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) 
         let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
         return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", echo::abbreviate(id)));
     }
-    if id.len() > ID_BYTES_MAX {
+    if id.len() > ECHOED_PATH_BYTES_MAX {
         return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
 

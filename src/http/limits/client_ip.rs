@@ -8,7 +8,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 pub(crate) struct Remote {
     /// The port is 0 if a proxy has forwarded only the IP address.
     pub(crate) address: SocketAddr,
-    /// The key for the per-address limits. It is `None` for trusted proxies and, by default, for loopback, which are exempt.
+    /// The key for the per-address limits. It is `None` for trusted proxies and, by default, for loopback, which are
+    /// exempt.
     pub(crate) rate_limit_ip: Option<ClientIp>,
     /// Whether the connection is from a trusted proxy.
     pub(crate) is_proxied: bool,

@@ -11,7 +11,7 @@ pub(crate) struct ConcurrencyLimit<K> {
     acquired: Mutex<HashMap<K, usize>>,
 }
 
-/// Counts against the limit until it is dropped.
+/// A permit counts against its key's limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Permit<K: Eq + Hash> {
     limit: Arc<ConcurrencyLimit<K>>,

@@ -19,8 +19,8 @@ impl DailyQuota {
     /// Charges an amount to a user's quota.
     ///
     /// # Errors
-    /// The quota has too little left. The error is the time until it has enough, or `None` if the amount exceeds the whole
-    /// quota.
+    /// The quota has too little left. The error is the time until it has enough, or `None` if the amount exceeds the
+    /// whole quota.
     pub(in crate::http) fn take(&self, user: &RateLimitKey, amount: usize) -> Result<(), Option<Duration>> {
         if amount == 0 {
             return Ok(());

@@ -48,7 +48,8 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Messages that a client may publish per second. Allows a burst of ten seconds' worth, or a larger batch as a debt.
+    /// Limits the messages that a client may publish per second, with a burst of ten seconds' worth. A larger batch
+    /// overdraws the client's token bucket, which delays their later publishes.
     #[must_use]
     pub fn for_publishes(per_second: u32) -> Self {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
@@ -75,19 +76,19 @@ impl RateLimiter {
         key().is_none_or(|key| buckets.take(key, amount))
     }
 
-    /// The most tokens that the client can take without going into debt, or `None` if it isn't limited.
-    pub(super) fn burst(&self, key: Option<&RateLimitKey>) -> Option<usize> {
+    /// The capacity of the client's token bucket, or `None` if the client isn't limited.
+    pub(super) fn burst_size(&self, key: Option<&RateLimitKey>) -> Option<usize> {
         key.and(self.buckets.as_ref()).map(|buckets| buckets.burst())
     }
 
     /// How long the client has to wait for `amount` tokens.
-    pub(super) fn wait(&self, key: Option<RateLimitKey>, amount: usize) -> Duration {
+    pub(super) fn time_until_available(&self, key: Option<RateLimitKey>, amount: usize) -> Duration {
         self.buckets.as_ref().zip(key).map_or(Duration::ZERO, |(buckets, key)| buckets.wait(&key, amount))
     }
 
     /// Refunds up to `unused` of the `taken` tokens, but only those that exceeded the burst size and so put the client
     /// into debt.
-    pub(super) fn refund_unused_tokens(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
+    pub(super) fn refund_token_debt(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
             buckets.refund_overdraft(&key, taken, unused);
         }

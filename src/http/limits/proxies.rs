@@ -19,8 +19,8 @@ const FORWARDING_HEADERS: [&str; 3] = [X_FORWARDED_FOR, "forwarded", "x-real-ip"
 pub(crate) struct Proxies {
     /// The networks of the proxies whose forwarding headers are trusted.
     pub(crate) trusted: Vec<IpNet>,
-    /// The only header that names the client, in lower case. If it is unset, `Forwarded` and `X-Forwarded-For` are used,
-    /// provided that they agree.
+    /// The only header that names the client, in lower case. If it is unset, `Forwarded` and `X-Forwarded-For` are
+    /// used, provided that they agree.
     pub(crate) header: Option<String>,
     /// Whether per-address limits also apply to loopback addresses, which usually belong to a local proxy.
     pub(crate) limits_loopback: bool,
@@ -46,7 +46,7 @@ impl Proxies {
         Remote { address, rate_limit_ip, is_proxied: self.trusts(address) }
     }
 
-    /// The client of a request on a connection from `peer`.
+    /// Determines a request's client: `peer` itself or, if `peer` is a trusted proxy, the address that it forwards.
     pub(crate) fn client(&self, peer: Remote, headers: &HeaderMap) -> Remote {
         // Each warning is logged only once, since a client may be able to trigger it and must not fill the log.
         static UNTRUSTED_PROXY_WARNING: Once = Once::new();
@@ -97,8 +97,8 @@ impl Proxies {
         }
     }
 
-    /// The client on which `Forwarded` and `X-Forwarded-For` agree. Most proxies set one of them and pass the other on, so
-    /// either may be forged, even if the other names only proxies.
+    /// The client on which `Forwarded` and `X-Forwarded-For` agree. Most proxies set one of them and pass the other on,
+    /// so either may be forged, even if the other names only proxies.
     fn client_in_both_headers(&self, headers: &HeaderMap) -> ForwardedClient {
         match [FORWARDED.as_str(), X_FORWARDED_FOR].map(|name| self.last_untrusted_address(headers, name)) {
             [named, ForwardedClient::Absent] | [ForwardedClient::Absent, named] => named,
@@ -112,7 +112,7 @@ impl Proxies {
     /// The rightmost address in a header that isn't a trusted proxy's, or the leftmost if all are trusted. Each proxy
     /// appends the address that it sees, so the entries before an untrusted address may be forged.
     fn last_untrusted_address(&self, headers: &HeaderMap, name: &str) -> ForwardedClient {
-        let parse = if name == FORWARDED.as_str() { forwarded_for } else { address };
+        let parse = if name == FORWARDED.as_str() { parse_forwarded_for } else { parse_address };
         let mut named = ForwardedClient::Absent;
         for hop in header_entries_reversed(headers, name).map(parse) {
             named = hop.map_or(ForwardedClient::Unknown, ForwardedClient::Address);
@@ -135,8 +135,8 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
-/// The comma-separated entries of a header, last first. Quotes are ignored, because a client could otherwise hide a proxy's
-/// entry by leaving a quote open.
+/// The comma-separated entries of a header, last first. Quotes are ignored, because a client could otherwise hide a
+/// proxy's entry by leaving a quote open.
 fn header_entries_reversed<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let lines = headers.get_all(name).into_iter().rev();
     lines
@@ -145,17 +145,17 @@ fn header_entries_reversed<'a>(headers: &'a HeaderMap, name: &str) -> impl Itera
         .filter(|entry| !entry.is_empty())
 }
 
-/// Parses the `for` parameter of an element of `Forwarded` (RFC 7239, section 4). An element with two of them is invalid,
-/// since the client may have injected one through another parameter, such as `host`.
-fn forwarded_for(element: &[u8]) -> Option<SocketAddr> {
+/// Parses the `for` parameter of an element of `Forwarded` (RFC 7239, section 4). An element with two of them is
+/// invalid, since the client may have injected one through another parameter, such as `host`.
+fn parse_forwarded_for(element: &[u8]) -> Option<SocketAddr> {
     let pairs = element.split(|byte| *byte == b';').filter_map(|pair| pair.trim_ascii().split_at_checked("for=".len()));
     let mut values = pairs.filter(|(name, _)| name.eq_ignore_ascii_case(b"for=")).map(|(_, value)| value);
     let value = values.next()?;
-    if values.next().is_some() { None } else { address(value) }
+    if values.next().is_some() { None } else { parse_address(value) }
 }
 
 /// Parses an address that may have quotes, brackets or a port. A missing port becomes 0.
-fn address(text: &[u8]) -> Option<SocketAddr> {
+fn parse_address(text: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(text).ok()?.trim_matches('"');
     // A port may be obfuscated (RFC 7239, section 6.3).
     let host = text.split(":_").next()?.trim_matches(['[', ']']);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// A limit is reported until it has rejected nobody for this long. Its next rejection is then logged again. Rejected streams
-/// retry within seconds.
+/// A limit is reported until it has rejected nobody for this long. Its next rejection is then logged again. Rejected
+/// streams retry within seconds.
 const FORGET_REFUSALS_AFTER: Duration = Duration::from_secs(30);
 
 /// A limit must reject clients in this many different seconds to count as a sustained problem instead of a brief burst.

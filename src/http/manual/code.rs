@@ -2,10 +2,11 @@
 
 use hl_lite::{Kind, Lang, Span, highlight};
 
-use super::markdown::escaped;
+use super::markdown::escape_html;
 use super::script::{ScriptSection, script_sections};
 
-/// Renders a fenced block. A script that writes files becomes a titled block for each file, followed by the collapsed script.
+/// Renders a fenced block. A script that writes files becomes a titled block for each file, followed by the collapsed
+/// script.
 pub(super) fn html(language: &str, code: &str) -> String {
     let script_sections = if language == "sh" { script_sections(code) } else { Vec::new() };
     if !script_sections.iter().any(|section| matches!(section, ScriptSection::File { .. })) {
@@ -24,7 +25,7 @@ fn section_html(section: &ScriptSection<'_>) -> String {
         ScriptSection::File { path, is_appended, text } => {
             let action = if is_appended { "Append to " } else { "" };
             let block = code_block_html(path.rsplit('.').next().unwrap_or_default(), text);
-            format!("<figure><figcaption>{action}<code>{}</code></figcaption>{block}</figure>\n", escaped(path))
+            format!("<figure><figcaption>{action}<code>{}</code></figcaption>{block}</figure>\n", escape_html(path))
         }
     }
 }
@@ -34,7 +35,7 @@ fn code_block_html(language: &str, code: &str) -> String {
     let code = match grammar(language) {
         Some(grammar) => highlight(grammar, code).into_iter().map(span_html).collect(),
         None if language == "diff" => code.split_inclusive('\n').map(diff_line_html).collect(),
-        None => escaped(code),
+        None => escape_html(code),
     };
     format!("<pre tabindex=\"0\"><code>{code}</code></pre>\n")
 }
@@ -56,17 +57,17 @@ fn grammar(language: &str) -> Option<Lang> {
 
 fn span_html(span: Span<'_>) -> String {
     match span.kind {
-        Kind::Plain | Kind::Punctuation | Kind::Operator => escaped(span.text),
-        kind => format!("<span class=\"{}\">{}</span>", kind.class(), escaped(span.text)),
+        Kind::Plain | Kind::Punctuation | Kind::Operator => escape_html(span.text),
+        kind => format!("<span class=\"{}\">{}</span>", kind.class(), escape_html(span.text)),
     }
 }
 
 /// Renders a line of a diff. The style sheet draws the `+` or `-`, so that it isn't copied with the line.
 fn diff_line_html(line: &str) -> String {
     match line.split_at_checked(1) {
-        Some(("+", text)) => format!("<ins>{}</ins>", escaped(text)),
-        Some(("-", text)) => format!("<del>{}</del>", escaped(text)),
-        _ => escaped(line),
+        Some(("+", text)) => format!("<ins>{}</ins>", escape_html(text)),
+        Some(("-", text)) => format!("<del>{}</del>", escape_html(text)),
+        _ => escape_html(line),
     }
 }
 
@@ -81,7 +82,7 @@ mod tests {
         let (shown, collapsed) = html.split_once("<details>").expect("two parts");
         assert!(shown.contains("<figcaption>Append to <code>a.py</code></figcaption>"), "{shown}");
         assert!(shown.contains("<span class=\"keyword\">import</span>") && !shown.contains("END"), "{shown}");
-        assert!(collapsed.contains(&escaped(script)), "{collapsed}");
+        assert!(collapsed.contains(&escape_html(script)), "{collapsed}");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use pulldown_cmark::{Event, Tag, TagEnd};
 use serde::Serialize;
 
 use super::contents::{CHAPTERS, Chapter, Page};
-use super::markdown::parsed;
+use super::markdown::parse_page;
 use super::page::ROOT_URL_FROM_INDEX_PAGE;
 use crate::http::Problem;
 
@@ -21,7 +21,8 @@ pub(super) struct Section {
     code: String,
 }
 
-/// Returns the searchable sections. It leaves out the first page, which only links to the others, and headings without text.
+/// Returns the searchable sections. It leaves out the first page, which only links to the others, and headings without
+/// text.
 pub(super) fn sections() -> Result<Vec<Section>, Problem> {
     let mut sections = Vec::new();
     for chapter in CHAPTERS {
@@ -36,7 +37,7 @@ pub(super) fn sections() -> Result<Vec<Section>, Problem> {
 fn page_sections(chapter: &Chapter, page: &Page, markdown: &str) -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     let mut buffer = String::new();
-    for event in parsed(page, markdown, ROOT_URL_FROM_INDEX_PAGE).0 {
+    for event in parse_page(page, markdown, ROOT_URL_FROM_INDEX_PAGE).0 {
         match (event, sections.last_mut()) {
             (Event::Start(Tag::Heading { id: Some(anchor), .. }), _) => {
                 let url = format!("{}#{anchor}", page.url());
@@ -45,10 +46,10 @@ fn page_sections(chapter: &Chapter, page: &Page, markdown: &str) -> Vec<Section>
             (Event::Text(part) | Event::Code(part), _) => buffer.push_str(&part),
             (Event::SoftBreak | Event::HardBreak | Event::Start(Tag::Item), _) => buffer.push(' '),
             (Event::Start(Tag::TableCell), _) if !buffer.is_empty() => buffer.push_str(" · "),
-            (Event::End(TagEnd::Heading(_)), Some(section)) => move_line(&mut buffer, &mut section.heading),
-            (Event::End(TagEnd::CodeBlock), Some(section)) => move_line(&mut buffer, &mut section.code),
+            (Event::End(TagEnd::Heading(_)), Some(section)) => flush_line_buffer(&mut buffer, &mut section.heading),
+            (Event::End(TagEnd::CodeBlock), Some(section)) => flush_line_buffer(&mut buffer, &mut section.code),
             (Event::End(TagEnd::Paragraph | TagEnd::Item | TagEnd::TableHead | TagEnd::TableRow), Some(section)) => {
-                move_line(&mut buffer, &mut section.text);
+                flush_line_buffer(&mut buffer, &mut section.text);
             }
             _ => {}
         }
@@ -56,7 +57,7 @@ fn page_sections(chapter: &Chapter, page: &Page, markdown: &str) -> Vec<Section>
     sections
 }
 
-fn move_line(line: &mut String, to: &mut String) {
+fn flush_line_buffer(line: &mut String, to: &mut String) {
     if !to.is_empty() {
         to.push('\n');
     }

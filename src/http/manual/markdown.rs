@@ -9,8 +9,9 @@ use super::contents::{Page, pages, picture_named};
 /// A heading's level, text and anchor.
 pub(super) type Heading = (HeadingLevel, String, String);
 
-/// The parsed text and its headings. `root` is the prefix of its links.
-pub(super) fn parsed<'a>(page: &Page, markdown: &'a str, root: &str) -> (Vec<Event<'a>>, Vec<Heading>) {
+/// Parses a page's Markdown, and returns its events and headings. `root` is the relative URL of the node's root, with
+/// which links to this node begin.
+pub(super) fn parse_page<'a>(page: &Page, markdown: &'a str, root: &str) -> (Vec<Event<'a>>, Vec<Heading>) {
     let mut events: Vec<_> =
         rewrite_links(page.file, root, Parser::new_ext(markdown, Options::ENABLE_TABLES)).collect();
     if page.name == "settings" {
@@ -21,7 +22,7 @@ pub(super) fn parsed<'a>(page: &Page, markdown: &'a str, root: &str) -> (Vec<Eve
 }
 
 /// Makes a link to this node relative. Other links are unchanged.
-pub(super) fn relative(link: String, root: &str) -> String {
+pub(super) fn to_relative_link(link: String, root: &str) -> String {
     match link.strip_prefix('/') {
         Some(path) => format!("{root}{path}"),
         None => link,
@@ -29,7 +30,7 @@ pub(super) fn relative(link: String, root: &str) -> String {
 }
 
 /// Escapes text for HTML.
-pub(super) fn escaped(text: &str) -> String {
+pub(super) fn escape_html(text: &str) -> String {
     let mut html = String::new();
     push_html(&mut html, std::iter::once(Event::Text(text.into())));
     html
@@ -48,7 +49,7 @@ fn rewrite_links<'a>(
             let target = resolve_link(file, &dest_url);
             is_removed = target.is_none();
             target.map(|target| {
-                let dest_url = relative(target, root).into();
+                let dest_url = to_relative_link(target, root).into();
                 Event::Start(Tag::Link { link_type, dest_url, title, id })
             })
         }

@@ -49,7 +49,7 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 4] {
         ("/docs", get(async || home())),
         ("/docs/", get(async || serve_page_or_asset(HOME.name))),
         ("/docs/{page}", get(async |Path(name): Path<String>| serve_page_or_asset(&name))),
-        ("/problems/{code}", get(problem)),
+        ("/problems/{code}", get(redirect_to_error_docs)),
     ]
 }
 
@@ -79,12 +79,13 @@ fn serve_page_or_asset(name: &str) -> Result<Response, Problem> {
         return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(html_response);
     }
 
-    let target = moved::page(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
+    let target =
+        moved::page_redirect(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
     Ok(Redirect::to(&target).into_response())
 }
 
 fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
-    Ok(page::html(page, &page.text.read()?, &moved::sections(page.name)?, root).into())
+    Ok(page::html(page, &page.text.read()?, &moved::section_redirects(page.name)?, root).into())
 }
 
 fn html_response(html: Bytes) -> Response {
@@ -92,7 +93,7 @@ fn html_response(html: Bytes) -> Response {
 }
 
 /// Redirects to the explanation of an error code.
-async fn problem(Path(code): Path<String>) -> Result<Redirect, Problem> {
+async fn redirect_to_error_docs(Path(code): Path<String>) -> Result<Redirect, Problem> {
     let code = ErrorCode::ALL.iter().map(|known| known.as_str()).find(|known| *known == code);
     let code = code.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs/problems for all codes."))?;
     Ok(Redirect::to(&format!("../docs/problems#{code}")))

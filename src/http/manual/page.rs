@@ -4,7 +4,7 @@ use pulldown_cmark::{Alignment, CodeBlockKind, Event, HeadingLevel, Tag, TagEnd,
 
 use super::code;
 use super::contents::{CHAPTERS, Chapter, Page, pages};
-use super::markdown::{Heading, escaped, parsed, relative};
+use super::markdown::{Heading, escape_html, parse_page, to_relative_link};
 
 /// The relative path to the node's root, from `/docs` and from the paths below it. All links are relative, so that a
 /// proxy can serve the node below any path.
@@ -13,7 +13,7 @@ pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
 /// Renders a whole page. `moved` has its former anchors and their targets, and `root` is the prefix of its links.
 pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root: &str) -> String {
-    let (events, headings) = parsed(page, markdown, root);
+    let (events, headings) = parse_page(page, markdown, root);
     let mut text = String::new();
     push_html(&mut text, with_labelled_cells(with_code_blocks(events.into_iter())));
     let text = text
@@ -24,7 +24,7 @@ pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root
     format!(
         include_str!("page.html"),
         root = root,
-        title = escaped(page.label),
+        title = escape_html(page.label),
         version = env!("CARGO_PKG_VERSION"),
         menu = CHAPTERS.iter().map(|chapter| menu(chapter, page, root)).collect::<String>(),
         moved = moved.iter().map(|(anchor, target)| moved_section_link(anchor, target, root)).collect::<String>(),
@@ -74,7 +74,7 @@ fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iter
             (Event::Text(text) | Event::Code(text), Some((_, heading))) if is_head => heading.push_str(text),
             (Event::Start(Tag::TableCell), Some((alignment, heading))) => {
                 let class = if *alignment == Alignment::Right { " class=\"numeric\"" } else { "" };
-                let label = escaped(heading).replace('"', "&quot;");
+                let label = escape_html(heading).replace('"', "&quot;");
                 let tag = if is_head { format!("<th{class}>") } else { format!("<td{class} data-label=\"{label}\">") };
                 return Event::Html(tag.into());
             }
@@ -84,7 +84,8 @@ fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iter
     })
 }
 
-/// A link to a section's new location. It is shown only if the URL has the old anchor, and the page's script follows it.
+/// A link to a section's new location. It is shown only if the URL has the old anchor, and the page's script follows
+/// it.
 fn moved_section_link(anchor: &str, target: &str, root: &str) -> String {
     format!("<a class=\"moved\" id=\"{anchor}\" href=\"{root}docs/{target}\">This section has moved.</a>\n")
 }
@@ -120,13 +121,13 @@ fn outline(headings: &[Heading]) -> String {
         .iter()
         .filter(|(level, ..)| matches!(level, HeadingLevel::H2 | HeadingLevel::H3))
         .map(|(level, text, anchor)| {
-            format!("<li class=\"{level}\"><a href=\"#{anchor}\">{}</a></li>\n", escaped(text))
+            format!("<li class=\"{level}\"><a href=\"#{anchor}\">{}</a></li>\n", escape_html(text))
         })
         .collect()
 }
 
 fn link(page: &Page, attributes: &str, root: &str) -> String {
-    format!("<a href=\"{}\"{attributes}>{}</a>", relative(page.url(), root), escaped(page.label))
+    format!("<a href=\"{}\"{attributes}>{}</a>", to_relative_link(page.url(), root), escape_html(page.label))
 }
 
 #[cfg(test)]

@@ -7,20 +7,21 @@ pub(super) enum ScriptSection<'a> {
     File { path: &'a str, is_appended: bool, text: &'a str },
 }
 
-/// Splits a script into commands and files. A here-document with an unquoted delimiter remains a command, because the shell
-/// expands its text.
+/// Splits a script into commands and files. A here-document with an unquoted delimiter remains a command, because the
+/// shell expands its text.
 pub(super) fn script_sections(mut script: &str) -> Vec<ScriptSection<'_>> {
-    let mut steps = Vec::new();
+    let mut sections = Vec::new();
     while let Some((commands, file, rest)) = split_at_first_heredoc(script) {
-        steps.extend([ScriptSection::Commands(commands.trim()), file]);
+        sections.extend([ScriptSection::Commands(commands.trim()), file]);
         script = rest;
     }
-    steps.push(ScriptSection::Commands(script.trim()));
-    steps.retain(|step| *step != ScriptSection::Commands(""));
-    steps
+    sections.push(ScriptSection::Commands(script.trim()));
+    sections.retain(|section| *section != ScriptSection::Commands(""));
+    sections
 }
 
-/// Splits at the first command such as `cat >app.py <<'END'`, and returns the commands before it, the file, and the rest.
+/// Splits at the first command such as `cat >app.py <<'END'`, and returns the commands before it, the file, and the
+/// rest.
 fn split_at_first_heredoc(script: &str) -> Option<(&str, ScriptSection<'_>, &str)> {
     script.match_indices("cat >").find_map(|(at, command)| {
         let (before, after) = script.split_at(at);

@@ -190,7 +190,7 @@ impl From<HistoryError> for Problem {
 
 impl From<TokenError> for Problem {
     fn from(error: TokenError) -> Self {
-        // `NewKey`: the token's verification key is still being fetched.
+        // `NewKey` means that the token's verification key is still being fetched, so a retry may succeed.
         let code = if error == TokenError::NewKey { ErrorCode::NotReady } else { ErrorCode::InvalidToken };
         let is_too_long = matches!(error, TokenError::Claim(ClaimError::TooLong { .. }));
         Self::of(code, error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
@@ -271,7 +271,7 @@ codes! {
 impl From<PatternError> for Problem {
     fn from(error: PatternError) -> Self {
         match &error {
-            // A misplaced wildcard.
+            // Both errors mean that a wildcard is misplaced.
             PatternError::RestNotLast | PatternError::PartOfLevel => {
                 Self::of(ErrorCode::InvalidPattern, error_as_sentence(&error))
             }

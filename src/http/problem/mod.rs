@@ -41,7 +41,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// `detail` is a sentence that says what to do. It may quote the request, so a long one is abbreviated.
+    /// Creates a problem. `detail` tells the client what to do. It may quote the request, so a long one is abbreviated.
     pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self::verbatim(code, echo::abbreviate(detail.into()))
     }
@@ -50,20 +50,20 @@ impl Problem {
         Self { code, detail, extra_json_fields: Vec::new(), stream_kind_to_retry: None, wait: Duration::ZERO }
     }
 
-    pub(super) fn no_room_for_changes() -> Self {
+    pub(super) fn disk_too_full_for_changes() -> Self {
         let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
                       large topics one by one.";
         Self::of(ErrorCode::StorageFull, detail)
     }
 
-    /// Adds a member to the JSON object.
+    /// Adds a field to the problem's JSON object.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.extra_json_fields.push((name, value.into()));
         self
     }
 
-    /// The same problem under another code, where the Mercure protocol demands another status.
+    /// Replaces the error code, for cases in which the Mercure protocol requires a different HTTP status.
     pub(super) fn with_code(self, code: ErrorCode) -> Self {
         Self { code, ..self }
     }
@@ -112,7 +112,7 @@ impl Problem {
     }
 
     /// Replaces this error with a "reconnect later" response for a stream, with the same retry delay.
-    pub(super) fn into_retry(self, kind: RequestKind) -> Self {
+    pub(super) fn into_reconnect_response(self, kind: RequestKind) -> Self {
         Self::retry_later(kind).retry_after(self.wait)
     }
 
@@ -156,7 +156,7 @@ impl Problem {
         )
     }
 
-    pub(super) fn topic_gone() -> Self {
+    pub(super) fn topic_ended_and_expired() -> Self {
         Self::of(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
             .with("ended", true)
     }
@@ -218,14 +218,14 @@ impl Problem {
         &self.detail
     }
 
-    /// The value of a string member that [`Self::with`] has added.
-    pub(super) fn member(&self, name: &str) -> Option<&str> {
+    /// Returns an extra JSON field that [`Self::with`] has added, if it is a string.
+    pub(super) fn extra_string_field(&self, name: &str) -> Option<&str> {
         self.extra_json_fields.iter().find(|(found, _)| *found == name)?.1.as_str()
     }
 
-    /// The problem's `topic` member, if it is a valid name.
+    /// The problem's `topic` field, if it is a valid name.
     pub(super) fn topic(&self) -> Option<TopicName> {
-        TopicName::parse(self.member("topic")?).ok()
+        TopicName::parse(self.extra_string_field("topic")?).ok()
     }
 
     pub(crate) fn error_code(&self) -> ErrorCode {

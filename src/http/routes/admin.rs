@@ -85,7 +85,7 @@ struct RemoveQuery {
 
 impl FromParameters for RemoveQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        Ok(Self { force: parameters.parsed("force", "`true` or `false`")?.unwrap_or(false) })
+        Ok(Self { force: parameters.take_parsed("force", "`true` or `false`")?.unwrap_or(false) })
     }
 }
 

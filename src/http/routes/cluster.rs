@@ -46,7 +46,7 @@ enum NodeListPurpose {
 
 impl FromParameters for NodesQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let purpose = match parameters.one("for")?.as_deref() {
+        let purpose = match parameters.take_one("for")?.as_deref() {
             None => None,
             Some("stream") => Some(NodeListPurpose::Stream),
             Some(_) => return Err(query::invalid("for", "`stream`")),

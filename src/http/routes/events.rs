@@ -10,7 +10,7 @@ use super::subscribe::StreamPermits;
 use crate::broker::{Chunk, Cut, Sink};
 use crate::domain::UserId;
 use crate::http::App;
-use crate::http::gzip::{self, Encoded, Encoder};
+use crate::http::gzip::{self, CompressedChunk, Encoder};
 use crate::http::metrics::GaugeGuard;
 use crate::http::request_kind::StreamRoute;
 use crate::http::server::{Chunks, CloseReason};
@@ -133,7 +133,7 @@ impl Chunks for Events {
 
         let Some(gzip) = &self.gzip else { return plain };
         let Some(plain) = plain else { return (!self.is_broken()).then(|| gzip.finish()) };
-        let Encoded { chunk, cache_miss_bytes } = gzip.encode(&plain);
+        let CompressedChunk { chunk, cache_miss_bytes } = gzip.encode(&plain);
         self.bytes_since_cpu_charge += cache_miss_bytes;
         Some(chunk)
     }

@@ -32,8 +32,8 @@ const PAGE_MESSAGES_DEFAULT: usize = 100;
 #[expect(dead_code, reason = "documentation")]
 pub(crate) struct CursorText(String);
 
-// This type is only documentation: `domain::Message` writes its own JSON, so that a message is the same bytes in a page, in a
-// stream, and in the response to its publisher.
+// This type is only documentation: `domain::Message` writes its own JSON, so that a message is the same bytes in a
+// page, in a stream, and in the response to its publisher.
 /// A stored message.
 #[derive(Debug, ToSchema)]
 #[expect(dead_code, reason = "documentation")]
@@ -89,13 +89,13 @@ pub(crate) struct MessagesQuery {
 
 impl FromParameters for MessagesQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        parameters.refuse(&AFTER_SYNONYMS, "use `after`, with a cursor")?;
-        parameters.refuse(&["last", "tail"], "use `limit`, with `reverse=true`")?;
+        parameters.reject_names(&AFTER_SYNONYMS, "use `after`, with a cursor")?;
+        parameters.reject_names(&["last", "tail"], "use `limit`, with `reverse=true`")?;
         Ok(Self {
-            after: parameters.one("after")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,
-            before: parameters.one("before")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,
-            limit: parameters.count("limit", PAGE_MESSAGES_MAX)?.unwrap_or(PAGE_MESSAGES_DEFAULT),
-            reverse: parameters.parsed("reverse", "true or false")?.unwrap_or_default(),
+            after: parameters.take_one("after")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,
+            before: parameters.take_one("before")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,
+            limit: parameters.take_count("limit", PAGE_MESSAGES_MAX)?.unwrap_or(PAGE_MESSAGES_DEFAULT),
+            reverse: parameters.take_parsed("reverse", "true or false")?.unwrap_or_default(),
             wants_gzip: gzip::is_requested(parameters)?,
         })
     }
@@ -113,8 +113,8 @@ pub(crate) async fn page(
     AcceptsGzip(accepts_gzip): AcceptsGzip,
 ) -> Result<Response, Problem> {
     let MessagesQuery { after, before, limit, reverse, wants_gzip } = query;
-    let after = app.position(after)?;
-    let before = app.position(before)?;
+    let after = app.position_of_cursor(after)?;
+    let before = app.position_of_cursor(before)?;
 
     app.node.catch_up_for_read(app.write_deadline()).await;
     let HistoryPage { messages, next } =
@@ -144,7 +144,7 @@ pub(crate) async fn page(
 
 impl App {
     /// The position of a cursor, which must be from the current epoch.
-    fn position(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
+    fn position_of_cursor(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
             Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::of(
                 ErrorCode::ForeignCursor,

@@ -12,7 +12,7 @@ use crate::api::topics::{BulkResult, SettingsPatch};
 use crate::auth::Action;
 use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Pattern, Selection, TopicName};
-use crate::http::access::Manager;
+use crate::http::access::TopicManager;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
@@ -40,7 +40,8 @@ pub(crate) struct MatchQuery {
 
 impl FromParameters for MatchQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let pattern = parameters.one("match")?.ok_or_else(|| query::invalid("match", "say which topics to change"))?;
+        let pattern =
+            parameters.take_one("match")?.ok_or_else(|| query::invalid("match", "say which topics to change"))?;
         Ok(Self { pattern: Pattern::parse(&pattern)? })
     }
 }
@@ -56,7 +57,7 @@ pub(crate) async fn change(
     State(app): State<Arc<App>>,
     requester: Requester,
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
-    _: Manager,
+    _: TopicManager,
     Json(change): Json<SettingsPatch>,
 ) -> Result<Json<BulkResult>, Problem> {
     let change = change.into();
@@ -74,7 +75,7 @@ pub(crate) async fn delete(
     State(app): State<Arc<App>>,
     requester: Requester,
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
-    _: Manager,
+    _: TopicManager,
 ) -> Result<Json<BulkResult>, Problem> {
     apply_to_matching_topics(&app, &requester, &pattern, TopicOperation::Delete).await
 }
@@ -90,23 +91,24 @@ async fn apply_to_matching_topics(
     app: &Arc<App>,
     requester: &Requester,
     pattern: &Pattern,
-    write: TopicOperation,
+    operation: TopicOperation,
 ) -> Result<Json<BulkResult>, Problem> {
     let caller = &requester.caller;
     // Matching topics may have just been created through other nodes.
     app.node.read_barrier(app.write_deadline()).await?;
     let search = Search::new(caller.visible_patterns_within(pattern)?);
     let mut topics =
-        app.node.search(search, |topic| write.would_change(topic), TOPICS_MAX + 1, requester.cpu_account()).await;
-    topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
+        app.node.search(search, |topic| operation.would_change(topic), TOPICS_MAX + 1, requester.cpu_account()).await;
+    topics.iter().try_for_each(|topic| caller.check_topic_access(Some(Action::Manage), &topic.name))?;
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
     let count = topics.len();
 
     let admitted =
         stream::iter(topics).take_while(|_| app.node.disk_capacity().admit_topic_change(app.write_deadline())).boxed();
-    let mut writes =
-        admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(CONCURRENT_WRITES_MAX);
+    let mut writes = admitted
+        .map(|topic| operation.clone().run(Arc::clone(app), topic.name))
+        .buffer_unordered(CONCURRENT_WRITES_MAX);
     let mut topics = 0;
     let mut tried = 0;
     let mut is_stopping = false;
@@ -126,7 +128,7 @@ async fn apply_to_matching_topics(
     if tried == 0 && count > 0 {
         let temporary =
             app.node.disk_capacity().space_shortage(1).filter(|shortage| matches!(shortage, NoRoom::VotersDown(_)));
-        return Err(temporary.map_or_else(Problem::no_room_for_changes, Problem::from));
+        return Err(temporary.map_or_else(Problem::disk_too_full_for_changes, Problem::from));
     }
     Ok(Json(BulkResult { topics, more: (has_more || is_stopping || tried < count).then_some(true) }))
 }

@@ -91,7 +91,7 @@ pub(crate) async fn publish(
     requester.caller.check_may_publish()?;
     let (head, body) = request.into_parts();
     if body::media_type(&head.headers)? != NDJSON {
-        return Err(body::unsupported(NDJSON));
+        return Err(body::unsupported_media_type(NDJSON));
     }
     let text = publish::read_batch(&app, &head, body).await?;
     let lines = publish::numbered_lines(&text)?;
@@ -103,7 +103,7 @@ pub(crate) async fn publish(
 
     let status = app.redact_seqs_and_choose_status(&requester.caller, &mut stored);
     let messages = stored.into_iter().map(|stored| {
-        let BatchMessage { id, seq, repeated } = app.batch_message(&stored);
+        let BatchMessage { id, seq, repeated } = app.to_batch_result(&stored);
         StoredLine { topic: stored.message.topic.into(), id, seq, repeated }
     });
     Ok((status, Json(LinesBody { messages: messages.collect() })).into_response())
@@ -112,10 +112,12 @@ pub(crate) async fn publish(
 /// Builds the error response for a rejected batch. One bad line rejects the whole batch, so the topics of all lines are
 /// attached for the diagnosis of missing messages.
 fn batch_error_response(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Problem) -> Response {
-    if let Some(topic) = problem.topic().filter(|topic| caller.check(Some(Action::Publish), topic).is_err()) {
+    if let Some(topic) =
+        problem.topic().filter(|topic| caller.check_topic_access(Some(Action::Publish), topic).is_err())
+    {
         caller.record_topic_denial(head, topic);
     }
-    let topics = lines.iter().map(|(_, text)| TopicName::parse(&topic_of(text)?).ok());
+    let topics = lines.iter().map(|(_, text)| TopicName::parse(&topic_of_line(text)?).ok());
     (Extension(RefusedBatchTopics(topics.collect())), problem).into_response()
 }
 
@@ -141,8 +143,8 @@ async fn store_lines(
     let mut messages = Vec::with_capacity(numbered_lines.len());
     let mut ended_topics = EndedTopics::default();
     for (number, text) in numbered_lines {
-        let line = app.admit_line(requester, text, &mut ended_topics).await;
-        messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
+        let line = app.parse_and_authorize_line(requester, text, &mut ended_topics).await;
+        messages.push(line.map_err(|problem| with_topic_of_line(text, problem.at_line(*number)))?);
     }
 
     let at_line = |problem: Problem, index: usize, topic: &TopicName| {
@@ -154,33 +156,33 @@ async fn store_lines(
     let creations = app.node.topic_creating_item_indexes(&lines).into_iter().map(creation).collect();
     admission.admit_creations(creations).await.map_err(|(at, problem)| at_line(problem, at.index, at.topic))?;
 
-    let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
-    let deadline = app.publish_deadline(&parts, age).await?;
-    admission.admit_bytes(&parts)?;
+    let messages_by_topic: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
+    let deadline = app.publish_deadline(&messages_by_topic, age).await?;
+    admission.admit_bytes(&messages_by_topic)?;
 
     app.node.publish_items(lines, deadline).await.map_err(|error| match error {
         BatchError::Refused(index, topic, refusal) => {
-            at_line(app.refuse_line(requester, index, refusal), index, &topic)
+            at_line(app.item_refusal_problem(requester, index, refusal), index, &topic)
         }
         BatchError::Write(error) => error.into(),
     })
 }
 
-pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, NewMessage), Problem> {
-    publish::check_length(text, message_bytes_max)?;
+pub(crate) fn parse_line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, NewMessage), Problem> {
+    publish::check_line_length(text, message_bytes_max)?;
     let LineBody { topic, value, headers, kind, end, key } = body::parse(text)?;
     Ok((TopicName::parse(&topic)?, MessageBody { value, headers, kind, end, key }.into_message(None)?))
 }
 
 /// Adds the topic of a bad line to its problem, if the line names a topic.
-fn with_topic_of(text: &[u8], problem: Problem) -> Problem {
-    match topic_of(text) {
+fn with_topic_of_line(text: &[u8], problem: Problem) -> Problem {
+    match topic_of_line(text) {
         Some(topic) if topic.len() <= TopicName::LEN_BYTES_MAX => problem.with("topic", topic),
         Some(_) | None => problem,
     }
 }
 
-fn topic_of(line: &[u8]) -> Option<String> {
+fn topic_of_line(line: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct TopicField {
         topic: String,
@@ -190,20 +192,21 @@ fn topic_of(line: &[u8]) -> Option<String> {
 
 impl App {
     /// Parses a line, and checks that the requester may publish it.
-    async fn admit_line(
+    async fn parse_and_authorize_line(
         &self,
         requester: &Requester,
         text: &[u8],
         ended_topics: &mut EndedTopics,
     ) -> Result<(TopicName, NewMessage), Problem> {
-        let (topic, mut message) = line(text, self.options.message_bytes_max)?;
-        requester.caller.check(Some(Action::Publish), &topic)?;
+        let (topic, mut message) = parse_line(text, self.options.message_bytes_max)?;
+        requester.caller.check_topic_access(Some(Action::Publish), &topic)?;
 
         if ended_topics.topics.contains(&topic) {
             return Err(Problem::of(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
         if message.end {
-            Box::pin(self.check_end(&requester.caller, &topic, &mut ended_topics.has_caught_up_with_leader)).await?;
+            Box::pin(self.check_end_permission(&requester.caller, &topic, &mut ended_topics.has_caught_up_with_leader))
+                .await?;
             ended_topics.topics.insert(topic.clone());
         }
 
@@ -211,12 +214,12 @@ impl App {
         Ok((topic, message))
     }
 
-    fn refuse_line(&self, requester: &Requester, index: usize, refusal: ItemRefusal) -> Problem {
+    fn item_refusal_problem(&self, requester: &Requester, index: usize, refusal: ItemRefusal) -> Problem {
         match refusal {
             ItemRefusal::TopicNotFound => Refusal::TopicNotFound.into(),
             ItemRefusal::TopicEnded => Refusal::TopicEnded.into(),
             ItemRefusal::KeyReused => Refusal::KeyReused { line: index }.into(),
-            ItemRefusal::TooLarge { bytes_max } => publish::exceeds_retention_bytes(bytes_max),
+            ItemRefusal::TooLarge { bytes_max } => publish::larger_than_retention_problem(bytes_max),
             ItemRefusal::TopicsFull => {
                 self.metrics.record_limit_refusal(Limit::Topics, requester);
                 Refusal::TopicsFull.into()

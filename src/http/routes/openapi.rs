@@ -23,7 +23,7 @@ use super::{
 };
 use crate::http::ErrorCode;
 use crate::http::body::JSON;
-use crate::http::credentials::{COOKIE_NAME, TICKET};
+use crate::http::credentials::{COOKIE_NAME, TICKET_PARAMETER};
 use crate::http::problem::PROBLEM_JSON;
 
 #[derive(utoipa::OpenApi)]
@@ -50,8 +50,8 @@ use crate::http::problem::PROBLEM_JSON;
         presence::topic_presence,
         presence::subscriber_count,
         presence::user_presence,
-        subscribe::one,
-        subscribe::many,
+        subscribe::stream_one_topic,
+        subscribe::stream_many_topics,
         cursor::get,
         tickets::create,
         revocations::create,
@@ -72,8 +72,8 @@ struct BaseDocument;
 
 /// Error codes of every operation.
 const COMMON_ERRORS: &[ErrorCode] = &[ErrorCode::HostNotAllowed, ErrorCode::Internal];
-/// Error codes of every operation with [authentication schemes](auth_schemes_of). All but streams also have [`ErrorCode::NotReady`]: a
-/// token's verification key may have to be fetched first.
+/// Error codes of every operation with [authentication schemes](auth_schemes_of). All but streams also have
+/// [`ErrorCode::NotReady`]: a token's verification key may have to be fetched first.
 const ACCESS_ERRORS: &[ErrorCode] =
     &[ErrorCode::Unauthenticated, ErrorCode::InvalidToken, ErrorCode::Forbidden, ErrorCode::OriginNotAllowed];
 const BODY_ERRORS: &[ErrorCode] = &[
@@ -91,7 +91,8 @@ const TOPIC_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidTopicName, ErrorCode::Top
 const PATTERN_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::InvalidPattern];
 const POLICY_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
 
-/// The error codes of an operation, without [`COMMON_ERRORS`] and [`ACCESS_ERRORS`]. Returns `None` for an unknown operation.
+/// The error codes of an operation, without [`COMMON_ERRORS`] and [`ACCESS_ERRORS`]. Returns `None` for an unknown
+/// operation.
 fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
     Some(match operation {
         "listTopics" => vec![ErrorCode::InvalidQuery, ErrorCode::InvalidTopicName],
@@ -214,8 +215,10 @@ pub(crate) fn describe() -> OpenApi {
         "For a native `EventSource` in pages of the same site. Other origins have to be allowed with `--cors-origin`",
     ));
     components.add_security_scheme("token", SecurityScheme::Http(bearer));
-    let ticket =
-        ApiKey::Query(ApiKeyValue::with_description(TICKET, "For a native `EventSource` in pages of other sites"));
+    let ticket = ApiKey::Query(ApiKeyValue::with_description(
+        TICKET_PARAMETER,
+        "For a native `EventSource` in pages of other sites",
+    ));
     components.add_security_scheme("ticket", SecurityScheme::ApiKey(ticket));
     components.add_security_scheme("cookie", SecurityScheme::ApiKey(cookie));
     components.schemas.insert("Problem".to_owned(), RefOr::T(problem_schema().into()));

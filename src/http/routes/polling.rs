@@ -50,9 +50,9 @@ pub(crate) struct PollQuery {
 
 impl FromParameters for PollQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let token = match parameters.matching(|name| name == "wait").len() {
+        let token = match parameters.take_matching(|name| name == "wait").len() {
             0 => None,
-            1 => parameters.one("poll")?,
+            1 => parameters.take_one("poll")?,
             _ => return Err(query::invalid("wait", "give it once")),
         };
         // An invalid `poll` token is ignored. The only consequence is that the client gets the full presence member
@@ -62,7 +62,7 @@ impl FromParameters for PollQuery {
 }
 
 impl PollQuery {
-    pub(super) fn request(&self, kind: RequestKind) -> Option<PollRequest> {
+    pub(super) fn to_poll_request(&self, kind: RequestKind) -> Option<PollRequest> {
         let RequestKind::Poll { wait } = kind else { return None };
         Some(PollRequest { wait: wait.min(WAIT_MAX), token: self.token })
     }
@@ -70,9 +70,9 @@ impl PollQuery {
 
 /// Handles `GET /sse`: either a stream, or the test for a buffering proxy (`?check=buffering`). They share a path so
 /// that proxies treat them alike. The test reveals nothing, and needs no token.
-pub(super) async fn stream_or_check(State(app): State<Arc<App>>, request: Request) -> Response {
+pub(super) async fn stream_or_buffering_check(State(app): State<Arc<App>>, request: Request) -> Response {
     if RequestKind::from_extensions(request.extensions()) != RequestKind::BufferingCheck {
-        return subscribe::many.call(request, app).await;
+        return subscribe::stream_many_topics.call(request, app).await;
     }
 
     // A buffering test counts as a stream. One delayed message can make all clients run the test at once, and they must

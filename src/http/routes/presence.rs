@@ -36,8 +36,8 @@ pub(crate) struct MembersQuery {
 impl FromParameters for MembersQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         Ok(Self {
-            after: parameters.one("after")?.map(|user| UserId::parse(&user)).transpose()?,
-            limit: parameters.count("limit", PAGE_MEMBERS_MAX)?.unwrap_or(PAGE_MEMBERS_MAX),
+            after: parameters.take_one("after")?.map(|user| UserId::parse(&user)).transpose()?,
+            limit: parameters.take_count("limit", PAGE_MEMBERS_MAX)?.unwrap_or(PAGE_MEMBERS_MAX),
         })
     }
 }
@@ -112,7 +112,7 @@ pub(crate) async fn user_presence(
     caller: Caller,
     User(user): User,
 ) -> Result<Json<UserBody>, Problem> {
-    let presence = of_user(&app, &caller, user);
+    let presence = visible_user_presence(&app, &caller, user);
     if !presence.online && has_wildcard(&presence.id) {
         return Err(pattern_not_supported(ErrorCode::InvalidUser, &presence.id));
     }
@@ -120,12 +120,15 @@ pub(crate) async fn user_presence(
 }
 
 /// A user's presence, in the topics that the caller may read.
-pub(super) fn of_user(app: &App, caller: &Caller, user: UserId) -> UserBody {
+pub(super) fn visible_user_presence(app: &App, caller: &Caller, user: UserId) -> UserBody {
     let Some(status) = app.node.user_status(&user) else {
         return UserBody { id: user.into(), online: false, since: None, topics: Vec::new() };
     };
 
-    let topics = status.topics.into_iter().filter(|(topic, ..)| caller.check(Some(Action::Subscribe), topic).is_ok());
+    let topics = status
+        .topics
+        .into_iter()
+        .filter(|(topic, ..)| caller.check_topic_access(Some(Action::Subscribe), topic).is_ok());
     let topics = topics.map(|(topic, since, nodes)| UserTopic {
         topic: topic.into(),
         since: since.to_string(),
@@ -151,9 +154,14 @@ fn pattern_not_supported(code: ErrorCode, name: &str) -> Problem {
 impl App {
     /// Rejects presence subscriptions to names that look like patterns, such as `room:*`. Presence doesn't support
     /// patterns, so they would silently report nobody.
-    pub(super) async fn check_presence_names(&self, caller: &Caller, targets: &PresenceTargets) -> Result<(), Problem> {
+    pub(super) async fn reject_presence_patterns(
+        &self,
+        caller: &Caller,
+        targets: &PresenceTargets,
+    ) -> Result<(), Problem> {
         for topic in targets.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
-            if caller.check(Some(Action::Subscribe), topic).is_err() || self.node.has_topic(topic).await == Some(false)
+            if caller.check_topic_access(Some(Action::Subscribe), topic).is_err()
+                || self.node.has_topic(topic).await == Some(false)
             {
                 return Err(
                     pattern_not_supported(ErrorCode::InvalidQuery, topic.as_str()).with("parameter", "presence")
@@ -161,7 +169,7 @@ impl App {
             }
         }
         for user in targets.users.iter().filter(|user| has_wildcard(user.as_str())) {
-            if caller.check_user(user).is_err() || self.node.user_status(user).is_none() {
+            if caller.check_may_see_user(user).is_err() || self.node.user_status(user).is_none() {
                 return Err(pattern_not_supported(ErrorCode::InvalidQuery, user.as_str()).with("parameter", "user"));
             }
         }

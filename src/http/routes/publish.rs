@@ -118,19 +118,19 @@ pub(crate) async fn publish(
     unescaped_slashes: Option<Extension<HadUnescapedSlashes>>,
     RetryAge(age): RetryAge,
     FirstWriterSeq(first_writer_seq): FirstWriterSeq,
-    publication: Publication,
+    publication: PublishPayload,
 ) -> Result<Response, Problem> {
-    let is_batch = matches!(publication, Publication::Batch(_));
-    let (lines, messages) = match publication {
-        Publication::One(message) => (Vec::new(), vec![message]),
-        Publication::Batch(messages) => messages.into_iter().unzip(),
+    let is_batch = matches!(publication, PublishPayload::Batch(_));
+    let (line_numbers, messages) = match publication {
+        PublishPayload::One(message) => (Vec::new(), vec![message]),
+        PublishPayload::Batch(messages) => messages.into_iter().unzip(),
     };
     if unescaped_slashes.is_some() {
         app.reject_mistaken_route(&topic.name)?;
     }
 
     let mut admission = PublishAdmission::begin(&app, &requester, messages.len())?;
-    let stored = store_messages(&app, &mut admission, topic.name, messages, &lines, age, first_writer_seq).await;
+    let stored = store_messages(&app, &mut admission, topic.name, messages, &line_numbers, age, first_writer_seq).await;
     admission.settle(stored.as_deref());
 
     let mut stored = stored?;
@@ -138,24 +138,25 @@ pub(crate) async fn publish(
     Ok(match stored.as_slice() {
         [one] if !is_batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
         stored => {
-            let messages = stored.iter().map(|stored| app.batch_message(stored)).collect();
+            let messages = stored.iter().map(|stored| app.to_batch_result(stored)).collect();
             (status, Json(BatchBody { messages })).into_response()
         }
     })
 }
 
-/// Validates and writes the messages. `lines` has their line numbers in a batch, and is empty for a single message.
+/// Validates and writes the messages. `line_numbers` has their line numbers in a batch, and is empty for a single
+/// message.
 async fn store_messages(
     app: &App,
     admission: &mut PublishAdmission<'_>,
     topic: TopicName,
     mut messages: Vec<NewMessage>,
-    lines: &[usize],
+    line_numbers: &[usize],
     age: Option<(Duration, Instant)>,
     first_writer_seq: Option<WriterSeq>,
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
-    let at_line = |problem: Problem, at: usize| match lines.get(at) {
+    let at_line = |problem: Problem, at: usize| match line_numbers.get(at) {
         Some(line) => problem.at_line(*line),
         None => problem,
     };
@@ -165,16 +166,16 @@ async fn store_messages(
         admission.admit_creations(vec![creation]).await.map_err(|(_, problem)| problem)?;
     }
     if messages.iter().any(|message| message.end) {
-        Box::pin(app.check_end(&requester.caller, &topic, &mut false)).await?;
+        Box::pin(app.check_end_permission(&requester.caller, &topic, &mut false)).await?;
     }
     app.set_sender_and_keys(&requester.caller, &topic, &mut messages);
 
-    let parts = [(&topic, messages.as_slice())];
-    let deadline = app.publish_deadline(&parts, age).await?;
+    let messages_by_topic = [(&topic, messages.as_slice())];
+    let deadline = app.publish_deadline(&messages_by_topic, age).await?;
     if let Some((line, bytes_max)) = app.node.first_too_large(&topic, &messages, deadline).await? {
-        return Err(at_line(exceeds_retention_bytes(bytes_max), line));
+        return Err(at_line(larger_than_retention_problem(bytes_max), line));
     }
-    admission.admit_bytes(&parts)?;
+    admission.admit_bytes(&messages_by_topic)?;
 
     // A topic that records each message's sender, such as an inbox, has many publishers. It ignores `writerSeq`, so
     // that one publisher's high number can't block the others.
@@ -226,12 +227,12 @@ fn parse_query_parameter<T: FromStr>(parts: &Parts, name: &str, expected: &str) 
 
 /// The body of a publish.
 #[derive(Debug)]
-pub(crate) enum Publication {
+pub(crate) enum PublishPayload {
     One(NewMessage),
     Batch(Vec<(usize, NewMessage)>),
 }
 
-impl FromRequest<Arc<App>> for Publication {
+impl FromRequest<Arc<App>> for PublishPayload {
     type Rejection = Problem;
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Problem> {
@@ -242,10 +243,10 @@ impl FromRequest<Arc<App>> for Publication {
                 let key = idempotency_key(&parts.headers)?;
                 let text = body::read(body, message_bytes_max, || access::recheck_credential(app, &parts)).await;
                 let text = text.map_err(|problem| problem.with_size_limit_setting(MESSAGE_SIZE_SETTING))?;
-                Ok(Self::One(message(&text, key)?))
+                Ok(Self::One(parse_message(&text, key)?))
             }
-            NDJSON => Ok(Self::Batch(batch(&read_batch(app, &parts, body).await?, message_bytes_max)?)),
-            _ => Err(body::unsupported("application/json` or `application/x-ndjson")),
+            NDJSON => Ok(Self::Batch(parse_batch(&read_batch(app, &parts, body).await?, message_bytes_max)?)),
+            _ => Err(body::unsupported_media_type("application/json` or `application/x-ndjson")),
         }
     }
 }
@@ -255,14 +256,14 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyK
     let key = values.next().map(|value| std::str::from_utf8(value.as_bytes()));
     match (key, values.next()) {
         (None, _) => Ok(None),
-        (Some(Ok(key)), None) => Ok(Some(IdempotencyKey::parse(&unquoted(key))?)),
+        (Some(Ok(key)), None) => Ok(Some(IdempotencyKey::parse(&unquote_key(key))?)),
         (Some(_), _) => Err(Problem::of(ErrorCode::InvalidKey, "Send one Idempotency-Key header, in UTF-8.")),
     }
 }
 
-/// The text of a structured string (RFC 8941, section 3.3.3). The IETF draft for the header requires one, but most
-/// clients send the bare key. Both are the same key.
-fn unquoted(key: &str) -> Cow<'_, str> {
+/// Removes the quotes and escapes from an `Idempotency-Key` header (RFC 8941, section 3.3.3). The IETF draft for the
+/// header requires quotes, but most clients send the bare key. Both forms give the same key.
+fn unquote_key(key: &str) -> Cow<'_, str> {
     let Some(quoted) = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')) else { return key.into() };
     let mut escaped = false;
     let keep = |letter: &char| {
@@ -294,7 +295,7 @@ pub(super) fn numbered_lines(text: &[u8]) -> Result<Vec<(usize, &[u8])>, Problem
     Ok(lines)
 }
 
-pub(super) fn check_length(line: &[u8], message_bytes_max: usize) -> Result<(), Problem> {
+pub(super) fn check_line_length(line: &[u8], message_bytes_max: usize) -> Result<(), Problem> {
     if line.trim_ascii_end().len() > message_bytes_max {
         return Err(body::too_large(message_bytes_max).with_size_limit_setting(MESSAGE_SIZE_SETTING));
     }
@@ -302,9 +303,9 @@ pub(super) fn check_length(line: &[u8], message_bytes_max: usize) -> Result<(), 
 }
 
 /// The messages of a batch, each with the number of its line.
-pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize, NewMessage)>, Problem> {
+pub(crate) fn parse_batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize, NewMessage)>, Problem> {
     let parse = |(number, line): (usize, &[u8])| {
-        let message = check_length(line, message_bytes_max).and_then(|()| message(line, None));
+        let message = check_line_length(line, message_bytes_max).and_then(|()| parse_message(line, None));
         Ok((number, message.map_err(|problem| problem.at_line(number))?))
     };
     let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
@@ -316,7 +317,7 @@ pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize,
     Ok(messages)
 }
 
-pub(crate) fn message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMessage, Problem> {
+pub(crate) fn parse_message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMessage, Problem> {
     body::parse::<MessageBody<'_>>(text)?.into_message(key)
 }
 
@@ -349,7 +350,7 @@ fn is_empty_array(json: &RawValue) -> bool {
     json.get().strip_prefix('[').is_some_and(|rest| rest.trim_start() == "]")
 }
 
-pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
+pub(super) fn larger_than_retention_problem(bytes_max: u64) -> Problem {
     let detail = format!(
         "The topic keeps at most {bytes_max} bytes, and this message alone has more. Send a smaller one, or raise `maxBytes` \
          with `PATCH /topics/{{topic}}`."
@@ -358,8 +359,8 @@ pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
 }
 
 impl App {
-    /// Derives the idempotency keys to store, and sets the sender if the topic records senders. A sender in the request is
-    /// replaced instead of rejected, because programs forward messages with their headers.
+    /// Derives the idempotency keys to store, and sets the sender if the topic records senders. A sender in the request
+    /// is replaced instead of rejected, because programs forward messages with their headers.
     pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
         let mut scope = None;
         if self.node.stamps_sender(topic) {
@@ -378,7 +379,7 @@ impl App {
     /// duplicates, and otherwise 201.
     pub(super) fn redact_seqs_and_choose_status(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
         for Stored { message, .. } in stored.iter_mut() {
-            if self.is_inbox(&message.topic) && caller.check(None, &message.topic).is_err() {
+            if self.is_inbox(&message.topic) && caller.check_topic_access(None, &message.topic).is_err() {
                 // The seq would reveal how many messages the inbox's owner gets.
                 message.seq = Seq::new(0);
             }
@@ -386,14 +387,15 @@ impl App {
         if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
     }
 
-    /// Checks whether the caller may end the topic. `has_caught_up_with_leader` ensures that a request waits for the leader only once.
-    pub(super) async fn check_end(
+    /// Checks whether the caller may end the topic. `has_caught_up_with_leader` ensures that a request waits for the
+    /// leader only once.
+    pub(super) async fn check_end_permission(
         &self,
         caller: &Caller,
         topic: &TopicName,
         has_caught_up_with_leader: &mut bool,
     ) -> Result<(), Problem> {
-        let Err(refusal) = caller.check_end(topic) else { return Ok(()) };
+        let Err(refusal) = caller.check_may_end_topic(topic) else { return Ok(()) };
         if self.is_inbox(topic) {
             return Err(refusal);
         }
@@ -424,12 +426,12 @@ impl App {
     /// The write deadline. A retry must also complete before its idempotency keys leave the deduplication window.
     pub(super) async fn publish_deadline(
         &self,
-        parts: &[TopicMessages<'_>],
+        messages_by_topic: &[TopicMessages<'_>],
         age: Option<(Duration, Instant)>,
     ) -> Result<Instant, Problem> {
         let deadline = self.write_deadline();
         let Some((age, arrived)) = age else { return Ok(deadline) };
-        let dedup_window = self.node.writer().shortest_dedup_window(parts, deadline).await?;
+        let dedup_window = self.node.writer().shortest_dedup_window(messages_by_topic, deadline).await?;
 
         // Add the time that the request has spent on this node, which may include waiting for an election.
         let age = age.saturating_add(arrived.elapsed());
@@ -448,7 +450,7 @@ impl App {
         Ok(deadline.min(Instant::now() + left))
     }
 
-    pub(super) fn batch_message(&self, stored: &Stored) -> BatchMessage {
+    pub(super) fn to_batch_result(&self, stored: &Stored) -> BatchMessage {
         BatchMessage {
             id: Cursor { epoch: self.node.epoch(), position: stored.message.position }.to_string(),
             seq: stored.message.seq.get(),

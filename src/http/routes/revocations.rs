@@ -18,7 +18,7 @@ use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::{App, ErrorCode, Problem};
 use crate::state::Revocation;
 
-/// How long a revocation outlives the tokens: the nodes' clocks may differ.
+/// How long a revocation is kept beyond the longest token lifetime, in case the nodes' clocks differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, IntoParams)]
@@ -32,7 +32,7 @@ pub(crate) struct LiftQuery {
 
 impl FromParameters for LiftQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        Ok(Self { token: parameters.one("token")?, subject: parameters.one("subject")? })
+        Ok(Self { token: parameters.take_one("token")?, subject: parameters.take_one("subject")? })
     }
 }
 

@@ -41,9 +41,9 @@ pub(crate) struct StreamsQuery {
 impl FromParameters for StreamsQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         Ok(Self {
-            after: parameters.parsed("after", "the `next` of a page")?.unwrap_or_default(),
-            limit: parameters.count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),
-            slow: parameters.parsed("slow", "`true` or `false`")?.unwrap_or_default(),
+            after: parameters.take_parsed("after", "the `next` of a page")?.unwrap_or_default(),
+            limit: parameters.take_count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),
+            slow: parameters.take_parsed("slow", "`true` or `false`")?.unwrap_or_default(),
         })
     }
 }
@@ -76,14 +76,14 @@ impl FromParameters for ClusterStreamsQuery {
             let (node, stream) = text.split_once('-')?;
             Some((NodeId::new(node.parse().ok()?), stream.parse().ok()?))
         };
-        let after = parameters.one("after")?.map_or(Some(Default::default()), parse_after);
+        let after = parameters.take_one("after")?.map_or(Some(Default::default()), parse_after);
         Ok(Self {
             after: after.ok_or_else(|| query::invalid("after", "the `next` of a page"))?,
-            limit: parameters.count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),
-            node: parameters.parsed("node", "the id of a node")?,
-            user: parameters.one("user")?.map(|user| UserId::parse(&user)).transpose()?,
-            topic: parameters.one("topic")?.map(|name| TopicName::parse(&name)).transpose()?,
-            slow: parameters.parsed("slow", "`true` or `false`")?.unwrap_or_default(),
+            limit: parameters.take_count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),
+            node: parameters.take_parsed("node", "the id of a node")?,
+            user: parameters.take_one("user")?.map(|user| UserId::parse(&user)).transpose()?,
+            topic: parameters.take_one("topic")?.map(|name| TopicName::parse(&name)).transpose()?,
+            slow: parameters.take_parsed("slow", "`true` or `false`")?.unwrap_or_default(),
         })
     }
 }
@@ -124,24 +124,24 @@ pub(crate) async fn list_all(
     _: Admin,
     QueryString(query): QueryString<ClusterStreamsQuery>,
 ) -> Result<Json<ClusterStreams>, Problem> {
-    check_topic(&app, query.topic.as_ref())?;
+    reject_pattern_as_topic(&app, query.topic.as_ref())?;
     let ClusterStreamsQuery { after, limit, node, user, topic, slow } = query;
     let list = ListStreams { after, limit: limit + 1, node: node.map(NodeId::new), user, topic, slow_only: slow };
     let (mut streams, unanswered) = app.node.cluster_streams(&list).await;
     let next = query::truncate_page(&mut streams, limit).map(|(node, stream)| format!("{node}-{}", stream.id));
     let unanswered = unanswered.into_iter().map(NodeId::get).collect();
-    Ok(Json(ClusterStreams { streams: streams.into_iter().map(with_node).collect(), next, unanswered }))
+    Ok(Json(ClusterStreams { streams: streams.into_iter().map(to_open_stream_on_node).collect(), next, unanswered }))
 }
 
 /// Refuses a `topic` that was meant as a pattern: it would seem to have no messages and no streams.
-pub(super) fn check_topic(app: &App, topic: Option<&TopicName>) -> Result<(), Problem> {
+pub(super) fn reject_pattern_as_topic(app: &App, topic: Option<&TopicName>) -> Result<(), Problem> {
     if topic.is_some_and(|topic| has_wildcard(topic.as_str()) && !app.node.knows_topic(topic)) {
         return Err(query::invalid("topic", "give the name of one topic, not a pattern"));
     }
     Ok(())
 }
 
-pub(super) fn with_node((node, stream): (NodeId, StreamSummary)) -> OpenStream {
+pub(super) fn to_open_stream_on_node((node, stream): (NodeId, StreamSummary)) -> OpenStream {
     OpenStream { node: Some(node.get()), ..stream.into() }
 }
 

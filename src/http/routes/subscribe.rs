@@ -39,8 +39,8 @@ use crate::node::{NotServing, PresenceTargets, Start, Stream};
 /// Limit on topics and patterns per stream. Each published message is matched against them.
 pub(super) const REQUESTED_SELECTORS_MAX: usize = 256;
 
-/// Limit on topics and patterns after they are narrowed to the caller's permissions. It is higher because a user also has the
-/// permissions for inboxes and those of anonymous clients.
+/// Limit on topics and patterns after they are narrowed to the caller's permissions. It is higher because a user also
+/// has the permissions for inboxes and those of anonymous clients.
 pub(super) const AUTHORIZED_SELECTORS_MAX: usize = 2 * REQUESTED_SELECTORS_MAX;
 
 const TAIL_MESSAGES_MAX: usize = 1_000;
@@ -104,13 +104,13 @@ impl FromParameters for StreamQuery {
     /// Parses the options of a stream. It must run after the other query parsers, because it discards all remaining
     /// parameters.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let after = parameters.one("after")?.map(|after| start_position::parse(&after)).transpose()?;
-        let tail = parameters.count("tail", TAIL_MESSAGES_MAX)?;
+        let after = parameters.take_one("after")?.map(|after| start_position::parse(&after)).transpose()?;
+        let tail = parameters.take_count("tail", TAIL_MESSAGES_MAX)?;
         if tail.is_some() && matches!(after, Some(After::Ago(_) | After::Absolute(Start::Earliest | Start::Since(_)))) {
             return Err(query::invalid("tail", "can't be combined with this `after`; leave one of them out"));
         }
 
-        let format = match parameters.one("format")?.as_deref() {
+        let format = match parameters.take_one("format")?.as_deref() {
             None | Some("message") => Encoding::Full,
             Some("value") => Encoding::Value,
             Some("text") => Encoding::Text,
@@ -122,26 +122,26 @@ impl FromParameters for StreamQuery {
         let tail = tail.and_then(|tail| u64::try_from(tail).ok());
 
         let wants_gzip = gzip::is_requested(parameters)?;
-        let user = parameters.one("as")?.map(|user| UserId::parse(&user)).transpose()?;
-        let ticket = parameters.one(credentials::TICKET)?;
+        let user = parameters.take_one("as")?.map(|user| UserId::parse(&user)).transpose()?;
+        let ticket = parameters.take_one(credentials::TICKET_PARAMETER)?;
 
-        let last_event_id = unknown_parameters::last_event_id(parameters);
-        unknown_parameters::ignore(parameters)?;
+        let last_event_id = unknown_parameters::take_last_event_id(parameters);
+        unknown_parameters::discard_remaining(parameters)?;
         Ok(Self { after, last_event_id, tail, format, wants_gzip, user, ticket })
     }
 }
 
 impl FromParameters for SelectionQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let topics = parameters.all("topic")?;
-        let patterns = parameters.all("match")?;
-        let presence = parameters.all("presence")?;
-        let users = parameters.all("user")?;
+        let topics = parameters.take_all("topic")?;
+        let patterns = parameters.take_all("match")?;
+        let presence = parameters.take_all("presence")?;
+        let users = parameters.take_all("user")?;
 
         match topics.len() + patterns.len() + presence.len() + users.len() {
             0 => {
                 // If a parameter is misspelt, that is the more helpful error.
-                unknown_parameters::ignore_unknown(parameters)?;
+                unknown_parameters::discard_unknown(parameters)?;
                 let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
                 return Err(Problem::of(ErrorCode::InvalidQuery, detail));
             }
@@ -157,7 +157,7 @@ impl FromParameters for SelectionQuery {
             patterns: patterns.iter().map(|pattern| Pattern::parse(pattern)).collect::<Result<_, _>>()?,
             presence: presence.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
             users: users.iter().map(|user| UserId::parse(user)).collect::<Result<_, _>>()?,
-            versions: parameters.one("presenceVersions")?,
+            versions: parameters.take_one("presenceVersions")?,
         })
     }
 }
@@ -192,7 +192,7 @@ impl SelectionQuery {
         body = String, content_type = "text/event-stream",
         headers(("Repl-Time" = String, description = "The cluster time at which the stream opened, in RFC 3339"))),
         (status = 204, description = "The topic has ended, and the client has already received its final message")))]
-pub(crate) async fn one(
+pub(crate) async fn stream_one_topic(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     requester: Requester,
@@ -203,7 +203,7 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     let is_gzip = query.wants_gzip && accepts_gzip;
     let selection = Selection::topic(topic.clone());
-    let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app)?;
+    let request = query.into_stream_request(selection, PresenceTargets::default(), &resume, &requester.caller, &app)?;
 
     // If the client has already received the topic's final message, a 204 stops its `EventSource` from reconnecting.
     // Only a cursor of the current epoch can show that.
@@ -214,20 +214,30 @@ pub(crate) async fn one(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
 
-    let mut opened = app.open(StreamRequest { recheck_interval, ..request }, &requester).await;
+    let mut opened = app.admit_and_open_stream(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
         // Confirm that the topic is missing before sending a 404: this node may lag behind, and an `EventSource` never
         // retries after a 404.
         match app.node.has_topic(&topic).await {
             Some(true) => {}
-            Some(false) if app.node.has_topic_ended_and_expired(&topic) => return Err(Problem::topic_gone()),
+            Some(false) if app.node.has_topic_ended_and_expired(&topic) => {
+                return Err(Problem::topic_ended_and_expired());
+            }
             Some(false) if app.node.creates_topic(&topic) => stream.limit_wait_for_topic_creation(&topic),
             Some(false) => return Err(Problem::topic_not_found()),
             None => return Err(Problem::retry_later(requester.kind)),
         }
     }
-    Ok(stream_response(&app, StreamRoute::One, requester.kind, None, opened, &preamble(requester.kind), is_gzip))
+    Ok(stream_response(
+        &app,
+        StreamRoute::SingleTopic,
+        requester.kind,
+        None,
+        opened,
+        &preamble(requester.kind),
+        is_gzip,
+    ))
 }
 
 /// Stream many topics
@@ -241,7 +251,7 @@ pub(crate) async fn one(
         serve it, the response ends without any events, and the client should reconnect",
         body = String, content_type = "text/event-stream",
         headers(("Repl-Time" = String, description = "The cluster time at which the stream opened, in RFC 3339")))))]
-pub(crate) async fn many(
+pub(crate) async fn stream_many_topics(
     State(app): State<Arc<App>>,
     requester: Requester,
     QueryString((selection, poll, query)): QueryString<(SelectionQuery, PollQuery, StreamQuery)>,
@@ -259,12 +269,12 @@ pub(crate) async fn many(
     let SelectionQuery { topics, patterns, presence, users, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
-    app.check_presence_names(caller, &presence_targets).await?;
-    caller.check_presence(&presence_targets)?;
+    app.reject_presence_patterns(caller, &presence_targets).await?;
+    caller.check_may_see_presence(&presence_targets)?;
 
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
     let requested_names = Names::from(&selection);
-    let selection = caller.readable(selection)?;
+    let selection = caller.narrow_to_readable(selection)?;
     for topic in selection.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
         if app.node.has_topic(topic).await == Some(false) {
             let detail = format!("No topic has the name `{topic}`. Did you mean `match`?");
@@ -278,12 +288,14 @@ pub(crate) async fn many(
         return Err(query::invalid("match", &expected));
     }
 
-    let request = query.request(selection, presence_targets, &resume, caller, &app)?;
-    let poll = poll.request(requester.kind);
-    let opened = app.open(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester).await;
+    let request = query.into_stream_request(selection, presence_targets, &resume, caller, &app)?;
+    let poll = poll.to_poll_request(requester.kind);
+    let opened = app
+        .admit_and_open_stream(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester)
+        .await;
     Ok(stream_response(
         &app,
-        StreamRoute::Many,
+        StreamRoute::MultiTopic,
         requester.kind,
         Some(requested_names),
         opened,
@@ -293,14 +305,15 @@ pub(crate) async fn many(
 }
 
 impl StreamQuery {
-    /// When an `EventSource` reconnects, it uses the same URL. So `tail` is ignored if there is a cursor.
+    /// Returns where the stream starts, and how many recent messages (`tail`) it replays first. `tail` is ignored if
+    /// there is a cursor, because a reconnecting `EventSource` repeats its original URL.
     fn start_and_tail(&self, resume: &LastEventId, now: impl FnOnce() -> Timestamp) -> (Start, Option<u64>) {
         let start = resume.0.or(self.last_event_id).map_or_else(|| self.after.resolve(now), Start::Cursor);
         let tail = if matches!(start, Start::Cursor(_)) { None } else { self.tail };
         (start, tail)
     }
 
-    fn request(
+    fn into_stream_request(
         self,
         selection: Selection,
         presence_targets: PresenceTargets,
@@ -339,15 +352,19 @@ pub(crate) struct StreamPermits {
 }
 
 impl App {
-    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<StreamWithPermits, OpenError> {
-        let permits = self.admit(requester)?;
+    async fn admit_and_open_stream(
+        &self,
+        mut request: StreamRequest,
+        requester: &Requester,
+    ) -> Result<StreamWithPermits, OpenError> {
+        let permits = self.acquire_stream_permits(requester)?;
         request.subscriber = requester.subscriber();
         self.node.ensure_inbox(&request).await;
         Ok((self.node.open_stream(request)?, permits))
     }
 
     /// Acquires the permits for a new stream, if the limits allow it.
-    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<StreamPermits, OpenError> {
+    pub(in crate::http) fn acquire_stream_permits(&self, requester: &Requester) -> Result<StreamPermits, OpenError> {
         let refuse = |limit| {
             self.metrics.record_limit_refusal(limit, requester);
             if limit == Limit::Connections {
@@ -370,8 +387,8 @@ impl App {
     }
 }
 
-/// The response to a request for a stream: its events, or that the client has to reconnect later. `requested_names` is the
-/// stream's selection before it was narrowed to the token's rights.
+/// The response to a request for a stream: its events, or that the client has to reconnect later. `requested_names` is
+/// the stream's selection before it was narrowed to the token's rights.
 pub(crate) fn stream_response(
     app: &Arc<App>,
     route: StreamRoute,
@@ -384,9 +401,9 @@ pub(crate) fn stream_response(
     app.metrics.stream_requested(match &opened {
         Ok((stream, _)) if stream.is_poll() => StreamResult::Polled,
         Ok(_) => StreamResult::Served,
-        Err(OpenError::NotServing(_)) => StreamResult::Refused,
-        Err(OpenError::Limit(Limit::StreamsPerSubject)) => StreamResult::TooMany,
-        Err(OpenError::Limit(_)) => StreamResult::Full,
+        Err(OpenError::NotServing(_)) => StreamResult::NotServing,
+        Err(OpenError::Limit(Limit::StreamsPerSubject)) => StreamResult::ClientStreamLimit,
+        Err(OpenError::Limit(_)) => StreamResult::ConnectionLimit,
     });
 
     let opened = opened.inspect_err(|error| debug!(error = error as &dyn Error, "can't serve a stream now"));

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use super::subscribe::{AUTHORIZED_SELECTORS_MAX, REQUESTED_SELECTORS_MAX};
 use crate::api::topics::TopicNameSchema;
 use crate::domain::{Pattern, Selection, TicketId, Timestamp, TopicName};
-use crate::http::access::Identified;
+use crate::http::access::AuthenticatedIdentity;
 use crate::http::body::Json;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem, ticket};
@@ -61,10 +61,10 @@ pub(crate) struct TicketBody {
 pub(crate) async fn create(
     State(app): State<Arc<App>>,
     requester: Requester,
-    Identified { identity, expires_at: token_expires_at }: Identified,
+    AuthenticatedIdentity { identity, expires_at: token_expires_at }: AuthenticatedIdentity,
     Json(new): Json<NewTicket>,
 ) -> Result<(StatusCode, Json<TicketBody>), Problem> {
-    let selection = requester.caller.readable(parse_selection(&new)?)?;
+    let selection = requester.caller.narrow_to_readable(parse_selection(&new)?)?;
     let subscribe = to_ticket_patterns(selection)?;
 
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
@@ -75,7 +75,7 @@ pub(crate) async fn create(
     let expires_at = token_expires_at.min(Timestamp::now().plus(Duration::from_secs(life_seconds)));
 
     app.check_creation_rate(&requester)?;
-    let text = ticket::new_text(requester.caller.key().as_ref())?;
+    let text = ticket::generate(requester.caller.verification_key().as_ref())?;
     let (presence_data, visible_users) = requester.caller.presence_rights();
     let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
     let created = app.node.add_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;

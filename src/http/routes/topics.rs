@@ -43,16 +43,16 @@ pub(crate) struct TopicsQuery {
     limit: usize,
     /// `cluster`: count each topic's streams on all nodes, and return the total as `clusterSubscribers`.
     #[param(value_type = Option<String>, rename = "count", pattern = "^cluster$")]
-    counts_cluster: bool,
+    counts_cluster_subscribers: bool,
 }
 
 impl FromParameters for TopicsQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         Ok(Self {
-            prefix: parameters.one("prefix")?.unwrap_or_default(),
-            after: parameters.one("after")?.map(|name| TopicName::parse(&name)).transpose()?,
-            limit: parameters.count("limit", PAGE_TOPICS_MAX)?.unwrap_or(PAGE_TOPICS_MAX),
-            counts_cluster: match parameters.one("count")?.as_deref() {
+            prefix: parameters.take_one("prefix")?.unwrap_or_default(),
+            after: parameters.take_one("after")?.map(|name| TopicName::parse(&name)).transpose()?,
+            limit: parameters.take_count("limit", PAGE_TOPICS_MAX)?.unwrap_or(PAGE_TOPICS_MAX),
+            counts_cluster_subscribers: match parameters.take_one("count")?.as_deref() {
                 None => false,
                 Some("cluster") => true,
                 Some(_) => return Err(query::invalid("count", "`cluster`, or leave it out")),
@@ -77,8 +77,12 @@ pub(crate) async fn list(
     let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.cpu_account()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
 
-    let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::Unidentified(..)).then_some(true);
-    let counts = if query.counts_cluster { app.count_subscribers(&requester, &topics).await } else { BTreeMap::new() };
+    let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::UnusableCookies(..)).then_some(true);
+    let counts = if query.counts_cluster_subscribers {
+        app.count_subscribers(&requester, &topics).await
+    } else {
+        BTreeMap::new()
+    };
     let body =
         |topic: TopicInfo| TopicBody { cluster_subscribers: counts.get(&topic.name).copied(), ..app.topic_body(topic) };
     let topics = topics.into_iter().map(body).collect();
@@ -97,13 +101,13 @@ pub(crate) async fn list(
 pub(crate) async fn create(
     State(app): State<Arc<App>>,
     requester: Requester,
-    _: access::Manager,
+    _: access::TopicManager,
     Json(topic): Json<NewTopic>,
 ) -> Result<Response, Problem> {
     let NewTopic { name, retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log } =
         topic;
     let name = TopicName::parse(&name)?;
-    requester.caller.check_creation(&name)?;
+    requester.caller.check_may_create_topic(&name)?;
 
     let _lock = app.lock_topic_creation(&requester, vec![name.clone()]).await;
     app.check_creation_rate_if_new(&requester, &name)?;
@@ -168,16 +172,19 @@ pub(crate) async fn delete(State(app): State<Arc<App>>, topic: Topic<access::Man
 }
 
 impl App {
-    /// Counts each topic's streams on all nodes, if the requester could also learn that from `/occupancy` or `/streams`.
+    /// Counts each topic's streams on all nodes, if the requester could also learn that from `/occupancy` or
+    /// `/streams`.
     async fn count_subscribers(&self, requester: &Requester, topics: &[TopicInfo]) -> BTreeMap<TopicName, u64> {
         let caller = &requester.caller;
-        let may_count = |name: &TopicName| caller.is_admin() || caller.check(Some(Action::Subscribe), name).is_ok();
+        let may_count =
+            |name: &TopicName| caller.is_admin() || caller.check_topic_access(Some(Action::Subscribe), name).is_ok();
         let names = topics.iter().map(|topic| topic.name.clone()).filter(may_count).collect();
         self.node.cluster_stream_counts(names, requester.cpu_account()).await.unwrap_or_default()
     }
 
     /// If a settings change sets `presenceLog` (the topic that receives joins and leaves), checks the requester's
-    /// permissions, and creates that topic if a publish would. `changed_topics` selects the topics whose settings change.
+    /// permissions, and creates that topic if a publish would. `changed_topics` selects the topics whose settings
+    /// change.
     pub(super) async fn prepare_presence_log_topic(
         &self,
         requester: &Requester,
@@ -185,7 +192,7 @@ impl App {
         changed_topics: Selection,
     ) -> Result<(), Problem> {
         let Some(Some(log)) = &change.presence_log else { return Ok(()) };
-        requester.caller.check_presence_log(log, &changed_topics)?;
+        requester.caller.check_may_set_presence_log(log, &changed_topics)?;
         if changed_topics.topics.contains(log) {
             return Ok(());
         }

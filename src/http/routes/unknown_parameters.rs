@@ -10,7 +10,7 @@ use crate::http::query::{self, Parameters};
 use crate::http::routes::start_position;
 
 /// Every parameter of `/sse`.
-const PARAMETERS: [&str; 11] =
+const KNOWN_PARAMETERS: [&str; 11] =
     ["after", "as", "compress", "format", "lastEventId", "match", "presence", "tail", "ticket", "topic", "user"];
 
 /// What the command line, the TypeScript client and other brokers call `after`.
@@ -19,16 +19,17 @@ pub(super) const AFTER_SYNONYMS: [&str; 5] = ["cursor", "from", "offset", "since
 /// Names under which tokens are put into URLs: by RFC 6750 (section 2.3), by Mercure, and by convention.
 const TOKEN_PARAMETER_NAMES: [&str; 4] = ["access_token", "authorization", "jwt", "token"];
 
-/// Takes the last id out of a query, where polyfills put it: they can't send `Last-Event-ID` to another origin without a
-/// preflight. `lastEventId` is the name in event-source-polyfill and reconnecting-eventsource, `evs_last_event_id` that in
-/// amvtek's eventsource-polyfill, `Last-Event-ID` what many set for Mercure. If there are several, the last is newest.
-pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
+/// Takes the last event id from the query. Polyfills put it there, because sending `Last-Event-ID` to another origin
+/// needs a preflight. event-source-polyfill and reconnecting-eventsource call it `lastEventId`, amvtek's
+/// eventsource-polyfill calls it `evs_last_event_id`, and many Mercure clients use `Last-Event-ID`. If there are
+/// several, the last is the newest.
+pub(super) fn take_last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
     let is_last_event_id = |name: &str| {
         let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
         let letters = letters.to_ascii_lowercase();
         letters.strip_prefix("evs").unwrap_or(&letters) == "lasteventid"
     };
-    let ids = parameters.matching(is_last_event_id);
+    let ids = parameters.take_matching(is_last_event_id);
     ids.into_iter().filter_map(|(_, id)| start_position::cursor_from_last_event_id(&id)).next_back()
 }
 
@@ -36,13 +37,16 @@ pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
 ///
 /// # Errors
 /// One of them resembles a parameter of the broker, or is a token.
-pub(super) fn ignore(parameters: &mut Parameters) -> Result<(), Problem> {
-    parameters.matching(|_| true).into_iter().try_for_each(|(name, value)| reject_token_or_misspelling(&name, &value))
+pub(super) fn discard_remaining(parameters: &mut Parameters) -> Result<(), Problem> {
+    parameters
+        .take_matching(|_| true)
+        .into_iter()
+        .try_for_each(|(name, value)| reject_token_or_misspelling(&name, &value))
 }
 
 /// Discards the parameters that no stream route defines. Fails if one looks like a misspelling or a token.
-pub(super) fn ignore_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
-    let unknown = parameters.matching(|name| !PARAMETERS.contains(&name));
+pub(super) fn discard_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
+    let unknown = parameters.take_matching(|name| !KNOWN_PARAMETERS.contains(&name));
     unknown.into_iter().try_for_each(|(name, value)| reject_token_or_misspelling(&name, &value))
 }
 
@@ -51,10 +55,10 @@ fn reject_token_or_misspelling(name: &str, value: &[u8]) -> Result<(), Problem> 
     if TOKEN_PARAMETER_NAMES.iter().any(|token| name.eq_ignore_ascii_case(token)) || is_jwt(value) {
         return refuse("URLs end up in logs. Send the token as `Authorization: Bearer …`, or get a `ticket` for it.");
     }
-    if let Some(parameter) = synonym(name, value) {
+    if let Some(parameter) = parameter_for_synonym(name, value) {
         return refuse(&format!("did you mean `{parameter}`?"));
     }
-    match PARAMETERS.iter().find(|parameter| is_similar(name, parameter)) {
+    match KNOWN_PARAMETERS.iter().find(|parameter| is_similar(name, parameter)) {
         Some(parameter) if *parameter == name => refuse("this route doesn't have it, but `/sse` does."),
         Some(parameter) => refuse(&format!("did you mean `{parameter}`?")),
         None => Ok(()),
@@ -62,7 +66,7 @@ fn reject_token_or_misspelling(name: &str, value: &[u8]) -> Result<(), Problem> 
 }
 
 /// Maps another tool's parameter name to ours, but only if the value fits too: `from=newsletter` is not meant for us.
-fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
+fn parameter_for_synonym(name: &str, value: &[u8]) -> Option<&'static str> {
     let value = std::str::from_utf8(value).ok()?;
     match name {
         "last" => value.parse::<u16>().is_ok().then_some("tail"),
@@ -70,8 +74,8 @@ fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Whether a name may be a misspelling of one of ours: one mistake for every four letters. Several libraries write a list as
-/// `topic[]` or `topic[0]`.
+/// Whether a name may be a misspelling of one of ours: one mistake for every four letters. Several libraries write a
+/// list as `topic[]` or `topic[0]`.
 pub(super) fn is_similar(name: &str, known_name: &str) -> bool {
     let name = name.split('[').next().unwrap_or_default();
     let mistakes = known_name.len() / 4;
@@ -122,7 +126,7 @@ mod tests {
     #[test]
     fn a_synonym_maps_to_our_parameter_if_its_value_fits() {
         let meant = [("from", "earliest"), ("since", "10m"), ("last", "5"), ("from", "mail"), ("last", "page")];
-        let meant = meant.map(|(name, value)| synonym(name, value.as_bytes()));
+        let meant = meant.map(|(name, value)| parameter_for_synonym(name, value.as_bytes()));
         assert_eq!(meant, [Some("after"), Some("after"), Some("tail"), None, None]);
     }
 

@@ -34,14 +34,14 @@ pub(crate) struct UserQuery {
 
 impl FromParameters for UserQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let message = parameters.one("message")?.map(|id| id.trim().trim_matches('"').to_owned());
+        let message = parameters.take_one("message")?.map(|id| id.trim().trim_matches('"').to_owned());
         if message.as_ref().is_some_and(|id| Cursor::parse(id).is_err() && Uuid::try_parse(id).is_err()) {
             return Err(query::invalid(
                 "message",
                 "give the `id` that the publish has returned, such as `7k2m9x4q-1041`",
             ));
         }
-        Ok(Self { message, topic: parameters.one("topic")?.map(|name| TopicName::parse(&name)).transpose()? })
+        Ok(Self { message, topic: parameters.take_one("topic")?.map(|name| TopicName::parse(&name)).transpose()? })
     }
 }
 
@@ -58,13 +58,13 @@ pub(crate) async fn get(
     mut parts: Parts,
 ) -> Result<Json<UserReport>, Problem> {
     let user = path::parameter(&mut parts, UserId::parse, ErrorCode::InvalidUser).await?;
-    streams::check_topic(&app, query.topic.as_ref())?;
+    streams::reject_pattern_as_topic(&app, query.topic.as_ref())?;
 
     let question = app.node.look_up_message(query.message.as_deref(), query.topic.as_ref()).await;
     let UserReports { streams, reports } = app.node.user_reports(user.clone(), question.as_ref()).await;
     Ok(Json(UserReport {
         id: user.to_string(),
-        streams: streams.into_iter().map(streams::with_node).collect(),
+        streams: streams.into_iter().map(streams::to_open_stream_on_node).collect(),
         more_streams: reports.iter().filter_map(|(_, report)| report.as_ref()).map(|report| report.unlisted).sum(),
         revocation: app
             .node
@@ -72,7 +72,7 @@ pub(crate) async fn get(
             .and_then(revocations::to_listed_revocation),
         // The user's topics aren't filtered by read permission, since an admin can see the topics of all streams
         // anyway.
-        presence: presence::of_user(&app, &Caller::Unrestricted, user),
+        presence: presence::visible_user_presence(&app, &Caller::Unrestricted, user),
         history: merge_user_history(&reports, app.node.epoch()),
         nodes: reports.iter().map(|(node, report)| node_response_summary(*node, report.as_ref())).collect(),
         verdict: question.map(|question| question.verdict(&reports, app.node.health_history().last_removal()).into()),

@@ -80,8 +80,8 @@ fn fuzz_bodies() {
     ];
     Target { alloc_base_bytes: 64 * 1024, alloc_per_input_byte: 256, ..Target::new("bodies", corpus(&texts)) }.run(
         |input| {
-            let _ = (publish::message(input, None), publish::batch(input, 64 * 1024));
-            let _ = crate::http::routes::messages::line(input, 64 * 1024);
+            let _ = (publish::parse_message(input, None), publish::parse_batch(input, 64 * 1024));
+            let _ = crate::http::routes::messages::parse_line(input, 64 * 1024);
             read_body::<NewTopic>(input);
             read_body::<NewTicket>(input);
             read_body::<NewRevocation>(input);

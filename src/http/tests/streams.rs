@@ -154,7 +154,7 @@ async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
     let app = Arc::new(app(Options::default()).await);
     let response = stream_response(
         &app,
-        StreamRoute::Many,
+        StreamRoute::MultiTopic,
         RequestKind::Stream,
         None,
         Err(OpenError::NotServing(NotReady::Starting.into())),

@@ -9,28 +9,34 @@
 //!
 //! Extractors run before the body is read, so the node buffers no body for a caller whom they reject.
 //!
-//! A browser sends its cookies whether or not a page needs them. So if they can't be used, the request is still served if the
-//! anonymous rights cover all of it.
+//! A browser sends its cookies whether or not a page needs them. So if they can't be used, the request is still served
+//! if the anonymous rights cover all of it.
 //!
 //! Refusals reveal nothing about topics that the caller can't access: such a topic is "not found", whether it exists
 //! or not. Likewise, a request that needs a token and has none gets 401 either way.
 
+mod extractors;
+mod token;
+
 use std::collections::BTreeSet;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
+pub(super) use self::extractors::{
+    Admin, AnyPermission, AuthenticatedIdentity, Inspect, Manage, Publish, Subscribe, Topic, TopicManager, User,
+};
+use self::token::{TokenRejection, verify_token};
+pub(super) use self::token::{check_revocation, recheck_credential};
 use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
-use super::{App, ErrorCode, Problem, credentials, origin, path, query, session, ticket};
-use crate::auth::{Action, ClaimError, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
+use super::{App, ErrorCode, Problem, credentials, origin, query, session, ticket};
+use crate::auth::{Action, Credential, Principal, Refused, TokenVerifier};
 use crate::diagnosis::{Name, RefusalReason};
-use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TokenKey, TopicName, UserId};
+use crate::domain::{MemberData, Pattern, Selection, TokenKey, TopicName, UserId};
 use crate::node::{PresenceTargets, PresenceUser, StreamAuth};
-use crate::state::log::Refusal;
 
 /// The identity and the rights of a request.
 #[derive(Clone, Debug)]
@@ -41,7 +47,7 @@ pub(super) enum Caller {
     Anonymous(Arc<Credential>),
     /// The request's cookies couldn't be verified or aren't allowed, so it has only anonymous rights. The `Problem`
     /// explains why, and is returned if those rights don't cover the whole request.
-    Unidentified(Arc<Credential>, Arc<Problem>),
+    UnusableCookies(Arc<Credential>, Arc<Problem>),
     /// A valid token, ticket or session was sent.
     Authenticated(Arc<Credential>),
 }
@@ -73,7 +79,7 @@ impl FromRequestParts<Arc<App>> for Caller {
 impl Caller {
     async fn identify(app: &App, verifier: &TokenVerifier, parts: &Parts) -> Result<Self, Problem> {
         let mut rejections = Vec::new();
-        if let Some(token) = credentials::bearer(&parts.headers)? {
+        if let Some(token) = credentials::bearer_token(&parts.headers)? {
             match verify_token(app, verifier, parts, token) {
                 Ok(credential) => return Ok(Self::Authenticated(credential)),
                 // A gateway may have added this token for another application, so a ticket or cookie may still identify
@@ -84,14 +90,14 @@ impl Caller {
         }
 
         if let Some(text) = credentials::ticket(parts) {
-            return Box::pin(ticket::credential(app, verifier, parts, &text)).await.map(Self::Authenticated);
+            return Box::pin(ticket::look_up_credential(app, verifier, parts, &text)).await.map(Self::Authenticated);
         }
 
         let has_token = !rejections.is_empty();
         match Self::identify_by_cookies(app, verifier, parts, rejections).await {
             Err(problem) if !has_token => {
                 let problem = Arc::new(to_reconnect_response_if_stream(problem, parts));
-                Ok(Self::Unidentified(verifier.anonymous_credential(), problem))
+                Ok(Self::UnusableCookies(verifier.anonymous_credential(), problem))
             }
             caller => caller,
         }
@@ -104,12 +110,13 @@ impl Caller {
         parts: &Parts,
         mut rejections: Vec<TokenRejection>,
     ) -> Result<Self, Problem> {
-        let cookies = credentials::cookies(&parts.headers);
+        let cookies = credentials::cookie_tokens(&parts.headers);
         if !cookies.is_empty() {
-            origin::check_cookie(&app.options, parts)?;
+            origin::check_cookie_origin(&app.options, parts)?;
         }
 
-        // Another host of the same site, or an earlier visit, may have left another cookie beside the valid one.
+        // A request can carry several token cookies, set by other hosts of the site or by earlier visits. So each one
+        // is verified, and the valid one that expires last is used.
         let mut valid = Vec::new();
         for token in cookies {
             match verify_token(app, verifier, parts, token) {
@@ -141,7 +148,7 @@ impl Caller {
 
     /// Checks that the caller may perform `action` on the topic. Without an action, checks that they may inspect the
     /// topic.
-    pub(super) fn check(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
+    pub(super) fn check_topic_access(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
         let allows = |principal: &Principal| match action {
             Some(action) => principal.rights.allow(action, topic),
             None => self.visible_patterns().any(|pattern| pattern.matches(topic)),
@@ -154,7 +161,8 @@ impl Caller {
         }
     }
 
-    /// Records that the token has no permission for a topic, since the client may only be told that there is no such topic.
+    /// Records for the log and for diagnosis that the token lacks a permission for the topic. The response may not show
+    /// this, since it hides an inaccessible topic as "not found".
     pub(super) fn record_topic_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
             let reason = RefusalReason::Forbidden(Name::Topic(topic));
@@ -162,19 +170,19 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may create a topic. The result doesn't reveal whether the topic exists.
-    pub(super) fn check_creation(&self, topic: &TopicName) -> Result<(), Problem> {
+    /// Checks that the caller may create the topic. The result doesn't reveal whether the topic exists.
+    pub(super) fn check_may_create_topic(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "Creating a topic of this name isn't allowed")
     }
 
-    /// Whether the caller may publish to any topic at all.
+    /// Checks that the caller may publish to at least one topic.
     pub(super) fn check_may_publish(&self) -> Result<(), Problem> {
         self.require(|principal| !principal.rights.publish.is_empty(), "Publishing isn't allowed")
     }
 
     /// Checks that the caller may have the joins and leaves of the `logged_topics` topics published to the topic `log`.
-    pub(super) fn check_presence_log(&self, log: &TopicName, logged_topics: &Selection) -> Result<(), Problem> {
+    pub(super) fn check_may_set_presence_log(&self, log: &TopicName, logged_topics: &Selection) -> Result<(), Problem> {
         // The `presenceLog` setting keeps publishing after the caller's token has expired, so ordinary users may not
         // set it.
         self.require(
@@ -211,23 +219,23 @@ impl Caller {
 
     /// Checks that the caller has the `manage` permission, which some topics require for publishing their final
     /// message.
-    pub(super) fn check_end(&self, topic: &TopicName) -> Result<(), Problem> {
+    pub(super) fn check_may_end_topic(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "`end` needs the `manage` permission for this topic, and isn't allowed")
     }
 
-    /// Patterns for the topics that the caller may list, among those that match a pattern.
+    /// Narrows `pattern` to the topics that the caller may list.
     pub(super) fn visible_patterns_within(&self, pattern: &Pattern) -> Result<BTreeSet<Pattern>, Problem> {
         let parts: BTreeSet<_> = self.visible_patterns().filter_map(|right| right.intersection(pattern)).collect();
         if self.principal().is_none() || parts.contains(pattern) {
             return Ok(BTreeSet::from([pattern.clone()]));
         }
-        self.check_identified().map(|()| parts)
+        self.check_cookies_usable().map(|()| parts)
     }
 
     /// Fails if the caller's cookies couldn't be used. Call it when the result depends on who the caller is.
-    fn check_identified(&self) -> Result<(), Problem> {
-        if let Self::Unidentified(_, problem) = self { Err(Problem::clone(problem)) } else { Ok(()) }
+    fn check_cookies_usable(&self) -> Result<(), Problem> {
+        if let Self::UnusableCookies(_, problem) = self { Err(Problem::clone(problem)) } else { Ok(()) }
     }
 
     fn visible_patterns(&self) -> impl Iterator<Item = &Pattern> {
@@ -235,30 +243,32 @@ impl Caller {
     }
 
     /// Narrows the requested patterns to what the caller may read. Topics requested by name must all be readable.
-    pub(super) fn readable(&self, selection: Selection) -> Result<Selection, Problem> {
+    pub(super) fn narrow_to_readable(&self, selection: Selection) -> Result<Selection, Problem> {
         let Some(principal) = self.principal() else { return Ok(selection) };
         let patterns = selection.patterns.clone();
         let readable = principal.rights.readable(selection);
         if !readable.as_ref().is_ok_and(|readable| readable.patterns == patterns) {
-            self.check_identified()?;
+            self.check_cookies_usable()?;
         }
 
         readable.map_err(|refused| match refused {
-            Refused::Topic(topic) => self.refuse("Reading this topic isn't allowed").with("topic", topic.as_str()),
+            Refused::Topic(topic) => {
+                self.denial_problem("Reading this topic isn't allowed").with("topic", topic.as_str())
+            }
             Refused::Pattern(pattern) => {
-                self.refuse("Reading what this pattern matches isn't allowed").with("match", pattern.as_str())
+                self.denial_problem("Reading what this pattern matches isn't allowed").with("match", pattern.as_str())
             }
         })
     }
 
-    /// Whether the caller may subscribe to the presence of these topics and users.
-    pub(super) fn check_presence(&self, presence_targets: &PresenceTargets) -> Result<(), Problem> {
-        self.readable(Selection { topics: presence_targets.topics.clone(), ..Selection::default() })?;
-        presence_targets.users.iter().try_for_each(|user| self.check_user(user))
+    /// Checks that the caller may subscribe to the presence of these topics and users.
+    pub(super) fn check_may_see_presence(&self, presence_targets: &PresenceTargets) -> Result<(), Problem> {
+        self.narrow_to_readable(Selection { topics: presence_targets.topics.clone(), ..Selection::default() })?;
+        presence_targets.users.iter().try_for_each(|user| self.check_may_see_user(user))
     }
 
-    /// Whether the caller may see a user's presence. Users may always see their own.
-    pub(super) fn check_user(&self, user: &UserId) -> Result<(), Problem> {
+    /// Checks that the caller may see a user's presence. Users may always see their own.
+    pub(super) fn check_may_see_user(&self, user: &UserId) -> Result<(), Problem> {
         let is_self = |principal: &Principal| principal.bearer.subject.as_deref() == Some(user.as_str());
         let may_see = |principal: &Principal| principal.rights.may_see_user(user) || is_self(principal);
         self.require(may_see, "Seeing this user's presence isn't allowed")
@@ -278,10 +288,10 @@ impl Caller {
     pub(super) fn presence_user(&self, name: Option<UserId>) -> Result<Option<PresenceUser>, Problem> {
         match self {
             Self::Unrestricted => Ok(name.map(|user| PresenceUser { user, data: None })),
-            Self::Anonymous(_) | Self::Unidentified(..) | Self::Authenticated(_) if name.is_some() => {
+            Self::Anonymous(_) | Self::UnusableCookies(..) | Self::Authenticated(_) if name.is_some() => {
                 Err(query::invalid("as", "this node identifies users by their tokens; leave it out"))
             }
-            Self::Anonymous(_) | Self::Unidentified(..) => Ok(None),
+            Self::Anonymous(_) | Self::UnusableCookies(..) => Ok(None),
             Self::Authenticated(credential) => {
                 let principal = &credential.principal;
                 let subject = principal.bearer.subject.as_deref().map(UserId::parse).transpose()?;
@@ -301,7 +311,7 @@ impl Caller {
     /// Identity and expiry of the credential that authorizes a stream. Returns `None` if the stream doesn't expire.
     pub(super) fn stream_auth(&self) -> Option<StreamAuth> {
         match self {
-            Self::Unrestricted | Self::Anonymous(_) | Self::Unidentified(..) => None,
+            Self::Unrestricted | Self::Anonymous(_) | Self::UnusableCookies(..) => None,
             Self::Authenticated(credential) => {
                 let identity = credential.principal.bearer.clone();
                 credential.principal.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
@@ -313,14 +323,14 @@ impl Caller {
     pub(super) fn credential(&self) -> Option<&Credential> {
         match self {
             Self::Unrestricted => None,
-            Self::Anonymous(credential) | Self::Unidentified(credential, _) | Self::Authenticated(credential) => {
+            Self::Anonymous(credential) | Self::UnusableCookies(credential, _) | Self::Authenticated(credential) => {
                 Some(credential)
             }
         }
     }
 
     /// The key that verified the caller's token.
-    pub(super) fn key(&self) -> Option<TokenKey> {
+    pub(super) fn verification_key(&self) -> Option<TokenKey> {
         self.credential()?.key.clone()
     }
 
@@ -329,16 +339,16 @@ impl Caller {
     }
 
     fn require(&self, is_allowed: impl Fn(&Principal) -> bool, denial_text: &str) -> Result<(), Problem> {
-        if self.principal().is_none_or(is_allowed) { Ok(()) } else { Err(self.refuse(denial_text)) }
+        if self.principal().is_none_or(is_allowed) { Ok(()) } else { Err(self.denial_problem(denial_text)) }
     }
 
-    fn refuse(&self, denial_text: &str) -> Problem {
+    fn denial_problem(&self, denial_text: &str) -> Problem {
         match self {
             Self::Unrestricted | Self::Anonymous(_) => Problem::of(
                 ErrorCode::Unauthenticated,
                 format!("{denial_text} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
-            Self::Unidentified(_, problem) => Problem::clone(problem),
+            Self::UnusableCookies(_, problem) => Problem::clone(problem),
             Self::Authenticated(_) => {
                 Problem::of(ErrorCode::Forbidden, format!("{denial_text} with this token. Get one that allows it."))
             }
@@ -346,212 +356,13 @@ impl Caller {
     }
 }
 
-/// Marker type for the permission that a handler requires on a topic.
-pub(super) trait RequiredRight {
-    /// The required action, or `None` if any permission on the topic is enough.
-    const ACTION: Option<Action>;
-}
-
-macro_rules! required_rights {
-    ($($name:ident: $action:expr;)*) => {
-        $(#[derive(Debug)]
-        pub(super) enum $name {}
-
-        impl RequiredRight for $name {
-            const ACTION: Option<Action> = $action;
-        })*
-    };
-}
-
-required_rights! {
-    Inspect: None;
-    Publish: Some(Action::Publish);
-    Subscribe: Some(Action::Subscribe);
-    Manage: Some(Action::Manage);
-}
-
-/// The `{topic}` of a path, after checking that the caller has the permission `R` on it.
-#[derive(Debug)]
-pub(super) struct Topic<R> {
-    pub(super) name: TopicName,
-    permission: PhantomData<R>,
-}
-
-impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let name = path::parameter(parts, TopicName::parse, ErrorCode::InvalidTopicName).await?;
-        let caller = Caller::from_request_parts(parts, app).await?;
-        caller.check(R::ACTION, &name).inspect_err(|_| caller.record_topic_denial(parts, name.clone()))?;
-        Ok(Self { name, permission: PhantomData })
-    }
-}
-
-/// The `{user}` of a path, after checking that the caller may see their presence.
-#[derive(Debug)]
-pub(super) struct User(pub(super) UserId);
-
-impl FromRequestParts<Arc<App>> for User {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let user = path::parameter(parts, UserId::parse, ErrorCode::InvalidUser).await?;
-        Caller::from_request_parts(parts, app).await?.check_user(&user)?;
-        Ok(Self(user))
-    }
-}
-
-/// The identity of a caller who is not anonymous, and when their credential expires.
-#[derive(Debug)]
-pub(super) struct Identified {
-    pub(super) identity: TokenIdentity,
-    pub(super) expires_at: Timestamp,
-}
-
-impl FromRequestParts<Arc<App>> for Identified {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        match Caller::from_request_parts(parts, app).await? {
-            Caller::Unrestricted => Ok(Self { identity: TokenIdentity::default(), expires_at: Timestamp::MAX }),
-            caller @ (Caller::Anonymous(_) | Caller::Unidentified(..)) => Err(caller.refuse("This isn't allowed")),
-            Caller::Authenticated(credential) => {
-                let Principal { bearer, expires_at, .. } = &*credential.principal;
-                Ok(Self { identity: bearer.clone(), expires_at: expires_at.unwrap_or(Timestamp::MAX) })
-            }
-        }
-    }
-}
-
-/// A caller who may manage at least one topic. The handler still has to check each topic that it changes.
-#[derive(Debug)]
-pub(super) struct Manager;
-
-impl FromRequestParts<Arc<App>> for Manager {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let caller = Caller::from_request_parts(parts, app).await?;
-        caller.require(|principal| !principal.rights.manage.is_empty(), "Managing topics isn't allowed")?;
-        Ok(Self)
-    }
-}
-
-/// A caller with at least one permission.
-#[derive(Debug)]
-pub(super) struct AnyPermission {
-    pub(super) is_admin: bool,
-}
-
-impl FromRequestParts<Arc<App>> for AnyPermission {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let caller = Caller::from_request_parts(parts, app).await?;
-        caller.check_identified()?;
-        caller.require(|principal| !principal.rights.is_empty(), "Seeing this isn't allowed")?;
-        Ok(Self { is_admin: caller.is_admin() })
-    }
-}
-
-/// A caller with the `admin` permission.
-#[derive(Debug)]
-pub(super) struct Admin;
-
-impl FromRequestParts<Arc<App>> for Admin {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let caller = Caller::from_request_parts(parts, app).await?;
-        caller.require(|principal| principal.rights.admin, "This is for operators, and isn't allowed")?;
-        Ok(Self)
-    }
-}
-
 /// Turns a temporary authentication failure of a stream into a "reconnect later" response, because an `EventSource`
 /// never retries after an error status.
 fn to_reconnect_response_if_stream(problem: Problem, parts: &Parts) -> Problem {
     let kind = RequestKind::of(parts);
-    if problem.error_code() == ErrorCode::NotReady && kind.is_stream() { problem.into_retry(kind) } else { problem }
-}
-
-fn verify_token(
-    app: &App,
-    verifier: &TokenVerifier,
-    parts: &Parts,
-    token: &str,
-) -> Result<Arc<Credential>, TokenRejection> {
-    let credential = verifier.credential(token, Timestamp::now()).map_err(|refused| {
-        if matches!(refused, RefusedToken::Claims(_) | RefusedToken::Token(TokenError::Claim(_))) {
-            let reason = (*refused.error() == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
-            RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
-        }
-        TokenRejection::Token(refused)
-    })?;
-    check_revocation(app, parts, &credential.principal.bearer).map(|()| credential)
-}
-
-/// Whether the credential that a request began with has neither expired nor been revoked since.
-pub(super) fn recheck_credential(app: &App, parts: &Parts) -> Result<(), Problem> {
-    let Some(Caller::Authenticated(credential)) = parts.extensions.get() else { return Ok(()) };
-    let Principal { bearer, expires_at, .. } = &*credential.principal;
-    let checked = match expires_at {
-        Some(at) if *at <= Timestamp::now() => {
-            Err(TokenRejection::Token(RefusedToken::Token(TokenError::Claim(ClaimError::Expired))))
-        }
-        Some(_) | None => check_revocation(app, parts, bearer),
-    };
-    checked.map_err(|rejection| rejection.reject(app))
-}
-
-/// Rejects a verified credential if it was revoked. In either case, the request is attributed to its subject.
-pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentity) -> Result<(), TokenRejection> {
-    let is_revoked = app.node.is_revoked(identity);
-    RefusalAttribution::set(parts, identity.subject.as_deref(), is_revoked.then_some(RefusalReason::Revoked));
-    if !is_revoked {
-        return Ok(());
-    }
-
-    // Revoking a user rejects their older tokens, and also tokens without an issue time (`iat`). Detect the second
-    // case, so that the error can explain it.
-    let newer_token = TokenIdentity { issued_at: Some(Timestamp::MAX), ..identity.clone() };
-    let lacks_iat = identity.issued_at.is_none() && !app.node.is_revoked(&newer_token);
-    Err(if lacks_iat { TokenRejection::RevokedWithoutIat } else { TokenRejection::Revoked })
-}
-
-/// Why a token is not accepted.
-#[derive(Debug)]
-pub(super) enum TokenRejection {
-    Token(RefusedToken),
-    Revoked,
-    /// The token's subject was revoked, and the token doesn't say when it was issued.
-    RevokedWithoutIat,
-}
-
-impl TokenRejection {
-    fn may_be_for_another_service(&self) -> bool {
-        matches!(self, Self::Token(refused) if refused.error().may_be_for_another_service())
-    }
-
-    /// Whether the rejection is temporary, so that a retry with the same token may succeed.
-    fn is_temporary(&self) -> bool {
-        // The token's verification key is still being fetched from the issuer.
-        matches!(self, Self::Token(RefusedToken::Token(TokenError::NewKey)))
-    }
-
-    pub(super) fn reject(self, app: &App) -> Problem {
-        app.metrics.token_refused(match &self {
-            Self::Token(refused) => refused.error().reason(),
-            Self::Revoked | Self::RevokedWithoutIat => "revoked",
-        });
-        match self {
-            Self::Token(error) => error.into(),
-            Self::Revoked => Refusal::Revoked.into(),
-            Self::RevokedWithoutIat => Problem::of(
-                ErrorCode::InvalidToken,
-                "The token's subject was revoked, and the token has no `iat` to show that it is newer. Sign tokens with `iat`, in seconds.",
-            ),
-        }
+    if problem.error_code() == ErrorCode::NotReady && kind.is_stream() {
+        problem.into_reconnect_response(kind)
+    } else {
+        problem
     }
 }

@@ -1,0 +1,137 @@
+//! Extractors with which a handler declares the permission that it requires.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+
+use super::Caller;
+use crate::auth::{Action, Principal};
+use crate::domain::{Timestamp, TokenIdentity, TopicName, UserId};
+use crate::http::{App, ErrorCode, Problem, path};
+
+/// Marker type for the permission that a handler requires on a topic.
+pub(in crate::http) trait RequiredRight {
+    /// The required action, or `None` if any permission on the topic is enough.
+    const ACTION: Option<Action>;
+}
+
+macro_rules! required_rights {
+    ($($name:ident: $action:expr;)*) => {
+        $(#[derive(Debug)]
+        pub(in crate::http) enum $name {}
+
+        impl RequiredRight for $name {
+            const ACTION: Option<Action> = $action;
+        })*
+    };
+}
+
+required_rights! {
+    Inspect: None;
+    Publish: Some(Action::Publish);
+    Subscribe: Some(Action::Subscribe);
+    Manage: Some(Action::Manage);
+}
+
+/// The `{topic}` of a path, after checking that the caller has the permission `R` on it.
+#[derive(Debug)]
+pub(in crate::http) struct Topic<R> {
+    pub(in crate::http) name: TopicName,
+    permission: PhantomData<R>,
+}
+
+impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let name = path::parameter(parts, TopicName::parse, ErrorCode::InvalidTopicName).await?;
+        let caller = Caller::from_request_parts(parts, app).await?;
+        caller.check_topic_access(R::ACTION, &name).inspect_err(|_| caller.record_topic_denial(parts, name.clone()))?;
+        Ok(Self { name, permission: PhantomData })
+    }
+}
+
+/// The `{user}` of a path, after checking that the caller may see their presence.
+#[derive(Debug)]
+pub(in crate::http) struct User(pub(in crate::http) UserId);
+
+impl FromRequestParts<Arc<App>> for User {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let user = path::parameter(parts, UserId::parse, ErrorCode::InvalidUser).await?;
+        Caller::from_request_parts(parts, app).await?.check_may_see_user(&user)?;
+        Ok(Self(user))
+    }
+}
+
+/// The identity of a caller who is not anonymous, and when their credential expires.
+#[derive(Debug)]
+pub(in crate::http) struct AuthenticatedIdentity {
+    pub(in crate::http) identity: TokenIdentity,
+    pub(in crate::http) expires_at: Timestamp,
+}
+
+impl FromRequestParts<Arc<App>> for AuthenticatedIdentity {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        match Caller::from_request_parts(parts, app).await? {
+            Caller::Unrestricted => Ok(Self { identity: TokenIdentity::default(), expires_at: Timestamp::MAX }),
+            caller @ (Caller::Anonymous(_) | Caller::UnusableCookies(..)) => {
+                Err(caller.denial_problem("This isn't allowed"))
+            }
+            Caller::Authenticated(credential) => {
+                let Principal { bearer, expires_at, .. } = &*credential.principal;
+                Ok(Self { identity: bearer.clone(), expires_at: expires_at.unwrap_or(Timestamp::MAX) })
+            }
+        }
+    }
+}
+
+/// A caller who may manage at least one topic. The handler still has to check each topic that it changes.
+#[derive(Debug)]
+pub(in crate::http) struct TopicManager;
+
+impl FromRequestParts<Arc<App>> for TopicManager {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, app).await?;
+        caller.require(|principal| !principal.rights.manage.is_empty(), "Managing topics isn't allowed")?;
+        Ok(Self)
+    }
+}
+
+/// A caller with at least one permission.
+#[derive(Debug)]
+pub(in crate::http) struct AnyPermission {
+    pub(in crate::http) is_admin: bool,
+}
+
+impl FromRequestParts<Arc<App>> for AnyPermission {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, app).await?;
+        caller.check_cookies_usable()?;
+        caller.require(|principal| !principal.rights.is_empty(), "Seeing this isn't allowed")?;
+        Ok(Self { is_admin: caller.is_admin() })
+    }
+}
+
+/// A caller with the `admin` permission.
+#[derive(Debug)]
+pub(in crate::http) struct Admin;
+
+impl FromRequestParts<Arc<App>> for Admin {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let caller = Caller::from_request_parts(parts, app).await?;
+        caller.require(|principal| principal.rights.admin, "This is for operators, and isn't allowed")?;
+        Ok(Self)
+    }
+}
