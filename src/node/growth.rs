@@ -77,7 +77,9 @@ impl GrowthTracker {
                     addition.created_topics.insert(topic.clone());
                 }
                 if retention.is_none_or(|retention| !retention.keeps_nothing()) {
-                    let new = messages.iter().filter(|message| !machine.has_keys(topic, slice::from_ref(message)));
+                    let new = messages
+                        .iter()
+                        .filter(|message| !machine.has_idempotency_keys(topic, slice::from_ref(message)));
                     addition.stored_bytes.push((topic.clone(), new.map(NewMessage::size_bytes).sum()));
                 }
             }

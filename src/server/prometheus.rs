@@ -143,7 +143,7 @@ fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 }
 
 fn limits(node: &Node, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let (usage, limits) = node.consensus().replica().read(|machine| (machine.usage(), machine.limits()));
+    let (usage, limits) = node.consensus().replica().read(|machine| (machine.limit_usage(), machine.limits()));
     let [usage, limits] = [usage, limits].map(|all| all.by_name().map(|(kind, count)| (kind.to_owned(), count)));
     out.gauges(
         "state_items",

@@ -16,7 +16,7 @@ pub const REVOCATIONS_MAX: u64 = 10_000;
 /// Temporary read access, for clients that can't send a token. It is revoked together with the token that created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// The identity of the token that created it.
+    /// The identity of the token that created this ticket.
     pub bearer: TokenIdentity,
     pub subscribe: Vec<Pattern>,
     pub presence: Vec<Pattern>,
@@ -171,7 +171,7 @@ impl Machine {
         self.access.tickets.get(&id).map(|item| (&item.value, item.expires_at))
     }
 
-    /// Whether access that was granted before has been revoked.
+    /// Whether a token or ticket that was accepted earlier has been revoked.
     #[must_use]
     pub fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         self.access.is_revoked(identity)

@@ -2,7 +2,7 @@
 
 use super::log::{Command, Entry, Event, Outcome, Refusal, Reply};
 use super::topics::policies::PolicyRow;
-use super::topics::tombstones::{LastOffsets, Tombstone};
+use super::topics::tombstones::{DeletedTopicPositions, Tombstone};
 use super::topics::topic::{Topic, TopicId};
 use super::topics::topic_map::IdleTopicAction;
 use super::{DedupWindow, FormatVersion, Machine};
@@ -20,7 +20,7 @@ impl Machine {
         self.time = self.time.max(entry.time);
         let Entry { time: _, key_window: dedup_window, quotas, commands } = entry;
         self.quotas = quotas;
-        self.window = dedup_window;
+        self.dedup_window = dedup_window;
         self.format = commands.iter().map(Command::format).fold(self.format, FormatVersion::max);
 
         let checks_max = self.expiry_checks_max(&commands);
@@ -56,17 +56,17 @@ impl Machine {
     }
 
     /// Predicts whether a command that may raise the data format would be refused, given the limits of the last entry.
-    /// Once applied, even a refused command raises the format.
+    /// The prediction avoids a needless upgrade: once applied, even a refused command raises the format.
     pub(crate) fn predict_refusal(&self, command: &Command) -> Option<Refusal> {
         match command {
             Command::CreateTopic { name, settings, .. } => self.plan_creation(name, settings).err(),
             Command::ChangeTopic { name, .. } => (!self.has_topic(name)).then_some(Refusal::TopicNotFound),
             Command::SetPolicy { pattern, .. } => self.check_policy_quota(pattern).err(),
             Command::Publish { topic, messages, create } => {
-                self.plan_publish(topic, messages, *create, None, self.window).err()
+                self.plan_publish(topic, messages, *create, None, self.dedup_window).err()
             }
-            Command::PublishNumbered { topic, messages, create, first } => {
-                self.plan_publish(topic, messages, *create, Some(*first), self.window).err()
+            Command::PublishWithWriterSeq { topic, messages, create, first } => {
+                self.plan_publish(topic, messages, *create, Some(*first), self.dedup_window).err()
             }
             Command::PublishItems(items) => self.first_refused_item(items).map(|refused| Refusal::Item(Some(refused))),
             // These commands are never refused, or never raise the data format.
@@ -74,14 +74,14 @@ impl Machine {
             | Command::AdvanceWebhookCursor { .. }
             | Command::LiftRevocation(_)
             | Command::Upgrade(_)
-            | Command::ForgetKeys { .. }
+            | Command::EvictIdempotencyKeys { .. }
             | Command::SetLimits(_)
             | Command::DeleteTopic { .. }
             | Command::DeletePolicy { .. }
             | Command::CreateTicket { .. }
             | Command::Revoke { .. }
             | Command::UpdatePresence { .. }
-            | Command::JoinMissing { .. }
+            | Command::JoinMissingTopics { .. }
             | Command::ClearPresence { .. }
             | Command::AllotNode
             | Command::Tick
@@ -99,7 +99,7 @@ impl Machine {
             Command::Publish { topic, messages, create } => {
                 self.publish(&topic, messages, create, None, window, events)
             }
-            Command::PublishNumbered { topic, messages, create, first } => {
+            Command::PublishWithWriterSeq { topic, messages, create, first } => {
                 self.publish(&topic, messages, create, Some(first), window, events)
             }
             Command::PublishItems(items) => self.publish_items(items, window, events),
@@ -118,7 +118,7 @@ impl Machine {
                 Ok(Reply::Done)
             }
             Command::UpdatePresence { node, joined, left } => self.update_presence(node, joined, left, window, events),
-            Command::JoinMissing { node, joined } => self.join_missing_topics(node, joined, window, events),
+            Command::JoinMissingTopics { node, joined } => self.join_missing_topics(node, joined, window, events),
             Command::ClearPresence { node } => self.clear_node_presence(node, window, events),
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
             Command::Tick | Command::Upgrade(_) => Ok(Reply::Done),
@@ -127,8 +127,8 @@ impl Machine {
                 Ok(Reply::Marked { entry: self.applied })
             }
             Command::SetLimits(limits) => self.set_limits(limits),
-            Command::ForgetKeys { total_max } => {
-                self.topics.forget_keys(total_max, window);
+            Command::EvictIdempotencyKeys { total_max } => {
+                self.topics.evict_idempotency_keys(total_max, window);
                 Ok(Reply::Done)
             }
         }
@@ -179,13 +179,13 @@ impl Machine {
     pub(super) fn create(&mut self, name: &TopicName, settings: TopicSettings, events: &mut Vec<Event>) -> &Topic {
         // The new topic inherits the last positions of deleted topics with its name, so that resuming clients still
         // learn of the deleted messages.
-        let predecessor_offsets = self.tombstones.take_last_offsets(name);
+        let predecessor_positions = self.tombstones.take_last_positions(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
         if settings.presence {
             self.presence.request_topic_report(name.clone());
         }
 
-        self.topics.create(name.clone(), settings, self.time, predecessor_offsets)
+        self.topics.create(name.clone(), settings, self.time, predecessor_positions)
     }
 
     fn change_topic(
@@ -247,15 +247,15 @@ impl Machine {
         self.presence.hide_events_of(&name);
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
 
-        let last_position = topic.last_position().max(topic.predecessor_offsets().last_position);
+        let last_position = topic.last_position().max(topic.predecessor_positions().last_position);
         if !topic.keys.retained().is_empty() {
-            self.lost_keys.add(name.clone(), self.time);
+            self.key_deletion_times.add(name.clone(), self.time);
         }
-        self.deleted_messages.add(topic.published_at(), topic.last_position());
+        self.deleted_message_times.add(topic.published_at(), topic.last_position());
         topic.evict_all(&mut self.payloads);
 
-        let offsets = LastOffsets { last_position, deleted_at: Some(self.position) };
-        self.tombstones.add(Tombstone { name: name.clone(), offsets, has_ended_and_expired }, self.format);
+        let positions = DeletedTopicPositions { last_position, deletion_position: Some(self.position) };
+        self.tombstones.add(Tombstone { name: name.clone(), positions, has_ended_and_expired }, self.format);
         events.push(Event::TopicDeleted { name, position: self.position });
         Ok(Reply::TopicDeleted)
     }

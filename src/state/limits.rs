@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::log::{Outcome, Reply};
 use super::{FormatVersion, MEMBERS_MAX, Machine, REVOCATIONS_MAX, TICKETS_MAX};
 
-/// The maximum number of items of each kind, or their [current number](Machine::usage). Lowering a limit removes
+/// The maximum number of items of each kind, or their [current number](Machine::limit_usage). Lowering a limit removes
 /// nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Limits {
@@ -39,7 +39,7 @@ impl Machine {
     }
 
     /// The current numbers of members, tickets, revocations and hub subscriptions, for comparison with their limits.
-    pub(crate) fn usage(&self) -> Limits {
+    pub(crate) fn limit_usage(&self) -> Limits {
         let subscriptions = self.presence.subscription_count() as u64;
         Limits {
             // In older formats, the hub's subscriptions also count towards the member limit.
@@ -53,7 +53,7 @@ impl Machine {
     /// Whether the data format needs an upgrade because a limit is reached. Older formats reject every new member,
     /// ticket or subscription at the limit, instead of evicting one of the user who has the most.
     pub(crate) fn needs_fair_eviction(&self) -> bool {
-        let usage = self.usage();
+        let usage = self.limit_usage();
         let limits = self.limits;
         !self.evicts_fairly()
             && (usage.members >= limits.members

@@ -11,10 +11,10 @@ use super::persist::digest::RecentDigests;
 use super::persist::salvage::{LostTopic, Placeholders};
 use super::presence::{Presence, UnloggedPresenceChanges};
 use super::read::timeline::Timeline;
-use super::topics::deleted_messages::DeletedMessageTimes;
+use super::topics::deleted_message_times::DeletedMessageTimes;
+use super::topics::dropped_tombstones::DroppedTombstones;
 use super::topics::expiry::EXPIRY_THROTTLING_TOPICS_MIN;
-use super::topics::forgotten::DroppedTombstones;
-use super::topics::lost_keys::KeyDeletionTimes;
+use super::topics::key_deletion_times::KeyDeletionTimes;
 use super::topics::payloads::Payloads;
 use super::topics::policies::Policies;
 use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
@@ -49,13 +49,13 @@ pub struct Machine {
     /// The quotas of the last applied entry. Checkpoints don't store them.
     pub(super) quotas: Quotas,
     /// The deduplication window of the last applied entry. Checkpoints don't store it.
-    pub(super) window: DedupWindow,
+    pub(super) dedup_window: DedupWindow,
     pub(super) unlogged_presence_changes: UnloggedPresenceChanges,
-    pub(super) lost_keys: KeyDeletionTimes,
-    pub(super) deleted_messages: DeletedMessageTimes,
+    pub(super) key_deletion_times: KeyDeletionTimes,
+    pub(super) deleted_message_times: DeletedMessageTimes,
     pub(super) timeline: Timeline,
     /// The last entry of the checkpoint that this state machine was restored from, or 0.
-    pub(super) restored: LogIndex,
+    pub(super) restored_checkpoint_index: LogIndex,
     pub(super) placeholders: BTreeMap<TopicId, Placeholders>,
     pub(super) lost_topics: Vec<LostTopic>,
     /// Recent hashes of the state, to compare nodes.
@@ -87,12 +87,12 @@ impl Machine {
             webhook: None,
             limits: Limits::default(),
             quotas: Quotas::default(),
-            window: DedupWindow::default(),
+            dedup_window: DedupWindow::default(),
             unlogged_presence_changes: UnloggedPresenceChanges::default(),
-            lost_keys: KeyDeletionTimes::default(),
-            deleted_messages: DeletedMessageTimes::default(),
+            key_deletion_times: KeyDeletionTimes::default(),
+            deleted_message_times: DeletedMessageTimes::default(),
             timeline: Timeline::default(),
-            restored: LogIndex::default(),
+            restored_checkpoint_index: LogIndex::default(),
             placeholders: BTreeMap::new(),
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
@@ -175,7 +175,7 @@ impl Machine {
     }
 
     /// Whether the topic retains an idempotency key for each of these messages.
-    pub(crate) fn has_keys(&self, topic: &TopicName, messages: &[NewMessage]) -> bool {
+    pub(crate) fn has_idempotency_keys(&self, topic: &TopicName, messages: &[NewMessage]) -> bool {
         let Some(topic) = self.topics.get(topic) else { return false };
         messages.iter().all(|message| message.key.as_ref().is_some_and(|(key, _)| topic.keys.find(key).is_some()))
     }
@@ -216,14 +216,14 @@ impl Machine {
         }
 
         if self.topics.key_counts().topic_to_evict_key_from(keys_max).is_some() {
-            return Some(Command::ForgetKeys { total_max: keys_max });
+            return Some(Command::EvictIdempotencyKeys { total_max: keys_max });
         }
 
         // With many topics, upgrade to the format that spreads their expiry over more entries. This is checked last,
         // because the upgrade may be deferred for long and must not block the commands above.
-        let needs_pacing =
+        let needs_expiry_throttling =
             self.topics.len() >= EXPIRY_THROTTLING_TOPICS_MIN && self.format < FormatVersion::MISSING_TOPICS;
-        needs_pacing.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS))
+        needs_expiry_throttling.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS))
     }
 
     /// The number of topics. Like topic listings, it excludes the Mercure hub's internal topics.
@@ -238,7 +238,7 @@ impl Machine {
 
     /// The index of the first message over the topic's byte limit, and that limit. Storing it would evict all others
     /// and itself. Ignores duplicates, which aren't stored again. `create` holds the settings for a missing topic.
-    pub(crate) fn first_too_large(
+    pub(crate) fn first_oversized_message(
         &self,
         topic: &TopicName,
         messages: &[NewMessage],
@@ -289,9 +289,11 @@ impl Machine {
 
         // An earlier topic of this name may have been deleted with its keys, at the latest when the current topic was
         // created.
-        let deleted = self.deleted_offsets(name, topic);
-        let lost_at =
-            self.lost_keys.last_deletion_time(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
+        let deleted = self.deleted_topic_positions(name, topic);
+        let lost_at = self
+            .key_deletion_times
+            .last_deletion_time(name)
+            .min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
         if deleted.last_position > Position::ZERO && lost_at > Timestamp::default() {
             effective = effective.min(now.since(lost_at));
         }
@@ -305,7 +307,7 @@ impl Machine {
             Some(topic) => topic.closed.then_some(topic.last_position()),
             None => {
                 let tombstone = self.tombstones.get(name)?;
-                tombstone.has_ended_and_expired.then_some(tombstone.offsets.last_position)
+                tombstone.has_ended_and_expired.then_some(tombstone.positions.last_position)
             }
         }
     }

@@ -1,9 +1,9 @@
 //! The replicated state machine: applies committed log entries to the topics, identically on every node.
 //!
 //! `Machine::apply_entry` takes an entry of the log. It returns an outcome for each command, for the client that sent
-//! it, and the [`Event`]s for subscribers. It is a pure function of the log: no clock, I/O, randomness or iteration over hash
-//! maps. Time and the settings that matter come from the entries, and time never runs backwards. A refusal is a result like
-//! any other, the same on every node.
+//! it, and the [`Event`]s for subscribers. It is a pure function of the log: no clock, I/O, randomness or iteration
+//! over hash maps. Time and the settings that matter come from the entries, and time never runs backwards. A refusal is
+//! a result like any other, the same on every node.
 //!
 //! # Where the data is
 //!
@@ -25,7 +25,8 @@
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
-//! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
+//! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has
+//!   passed.
 //! - The cost of reading by patterns depends on the topics that match, not on the number of all topics. A [`Search`] or
 //!   a [`HistoryScan`] reads in short steps.
 //!
@@ -55,11 +56,11 @@ pub use log::{DedupWindow, EncodedCommand, Event, FormatVersion, Published, Quot
 pub use machine::Machine;
 pub(crate) use multi_topic::{BatchItem, ItemRefusal, TopicMessages};
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
-pub(crate) use persist::check::Contents;
+pub(crate) use persist::check::CheckpointSummary;
 pub use persist::checkpoint::Checkpoint;
 pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
 pub(crate) use persist::eviction;
-pub(crate) use persist::repair::{MissingMessages, PackedRows, RowContent, TopicLoss, pack_for_repair};
+pub(crate) use persist::repair::{DamagedRowContent, MissingMessages, PackedRows, TopicLoss, pack_for_repair};
 pub use persist::restore::{Inconsistency, RestoreError};
 pub(crate) use persist::restore::{MachineBuilder, RowCounts};
 pub use persist::rows;
@@ -71,8 +72,8 @@ pub use presence::{
 };
 pub use read::gap::{Gap, Missed};
 pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
+pub(crate) use read::history_scan::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};
 pub(crate) use read::search::Search;
-pub(crate) use read::survey::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};
 pub(crate) use read::unread::UnreadMessages;
 pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;

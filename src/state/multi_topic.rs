@@ -77,7 +77,7 @@ impl Machine {
     /// Predicts which message of a multi-topic batch would be refused first, and why, using the limits of the last
     /// applied entry.
     pub(crate) fn first_refused_item(&self, items: &[BatchItem]) -> Option<(usize, ItemRefusal)> {
-        self.decide_whole_batch(items, self.window).err()
+        self.decide_whole_batch(items, self.dedup_window).err()
     }
 
     fn decide_whole_batch(

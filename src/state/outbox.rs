@@ -41,7 +41,9 @@ impl Machine {
         }
 
         let mut incomplete = BTreeSet::new();
-        for (index, (item, decision)) in items.iter().zip(self.decide_items(items.iter(), self.window)).enumerate() {
+        for (index, (item, decision)) in
+            items.iter().zip(self.decide_items(items.iter(), self.dedup_window)).enumerate()
+        {
             if decision.is_err() {
                 incomplete.insert(&item.topic);
             } else if item.message.end && incomplete.contains(&item.topic) {

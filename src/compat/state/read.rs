@@ -56,7 +56,7 @@ impl Machine {
     /// For each selected topic, the position before its last `count` retained messages.
     #[must_use]
     pub fn tails(&self, selection: &Selection, count: u64) -> BTreeMap<TopicName, Position> {
-        let firsts = survey(self, selection, WantedMessages::Tail(count)).unread.next;
+        let firsts = scan_history(self, selection, WantedMessages::Tail(count)).unread.next;
         firsts.into_iter().map(|Reverse((first, name))| (name, Position::new(first.get().saturating_sub(1)))).collect()
     }
 
@@ -64,7 +64,7 @@ impl Machine {
     /// have been evicted, it is the position before the newest of them, so that [`Self::gaps`] reports them.
     #[must_use]
     pub fn since(&self, selection: &Selection, time: Timestamp) -> Position {
-        survey(self, selection, WantedMessages::Since(time)).start_after
+        scan_history(self, selection, WantedMessages::Since(time)).start_after
     }
 
     /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each
@@ -75,15 +75,16 @@ impl Machine {
         selection: &'a Selection,
         cursor: Position,
     ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
-        let mut gaps = survey(self, selection, WantedMessages::After(cursor)).gaps.into_vec();
+        let mut gaps = scan_history(self, selection, WantedMessages::After(cursor)).gaps.into_vec();
         gaps.sort_by_key(|(name, _)| !self.has_topic(name));
-        gaps.into_iter().filter_map(|(name, gap)| Some((selection.topics.get(&name).or(self.known_name(&name))?, gap)))
+        gaps.into_iter()
+            .filter_map(|(name, gap)| Some((selection.topics.get(&name).or(self.topic_or_tombstone_name(&name))?, gap)))
     }
 
     /// The selected topics whose first messages were evicted.
     #[must_use]
     pub fn truncated_topics(&self, selection: &Selection) -> Vec<TopicName> {
-        let mut truncated = survey(self, selection, WantedMessages::Retained).truncated_topics.into_vec();
+        let mut truncated = scan_history(self, selection, WantedMessages::Retained).truncated_topics.into_vec();
         truncated.retain(|name| self.has_topic(name));
         truncated
     }
@@ -91,11 +92,11 @@ impl Machine {
     /// Whether the names of deleted topics with messages after `cursor` have been forgotten. A pattern may have matched them.
     #[must_use]
     pub fn forgot_deletions_after(&self, cursor: Position) -> bool {
-        survey(self, &Selection::pattern(Pattern::all()), WantedMessages::After(cursor)).has_unnamed_gap
+        scan_history(self, &Selection::pattern(Pattern::all()), WantedMessages::After(cursor)).has_unnamed_gap
     }
 }
 
-fn survey(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
+fn scan_history(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
     HistoryScan::new(Arc::new(selection.clone()), wanted, machine.position()).finish(machine)
 }
 
@@ -123,7 +124,7 @@ fn located_ahead(machine: &Machine, unread: UnreadMessages, up_to: Position) -> 
 }
 
 fn located(machine: &Machine, mut unread: UnreadMessages, up_to: Position, count: usize) -> VecDeque<MessageRef> {
-    iter::repeat_with(|| unread.locate(machine, up_to))
+    iter::repeat_with(|| unread.take_next_batch(machine, up_to))
         .take_while(|refs| !refs.is_empty())
         .flatten()
         .take(count)

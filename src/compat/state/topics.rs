@@ -84,7 +84,7 @@ impl Machine {
         messages: &[NewMessage],
         create: Option<TopicSettings>,
     ) -> Option<(usize, u64)> {
-        self.first_too_large(topic, messages, create.map(Into::into))
+        self.first_oversized_message(topic, messages, create.map(Into::into))
     }
 
     /// The policy for topics of this name: the most specific one that matches.

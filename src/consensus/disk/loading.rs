@@ -8,7 +8,9 @@ use tracing::error;
 use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
 use crate::consensus::codec;
-use crate::state::{self, Contents, Machine, MachineBuilder, RestoreError, RowCounts, Salvage, UnindexedTopics, rows};
+use crate::state::{
+    self, CheckpointSummary, Machine, MachineBuilder, RestoreError, RowCounts, Salvage, UnindexedTopics, rows,
+};
 use crate::storage::{Row, Store, StoreError, exported_rows};
 
 type LoadResult = Result<(Machine, StoreMetadata), SnapshotError>;
@@ -65,13 +67,13 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> LoadResult {
 pub(super) fn validate_export(
     file: &Path,
     mut visit: impl FnMut(&Row),
-) -> Result<(Contents, StoreMetadata), SnapshotError> {
+) -> Result<(CheckpointSummary, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
     let rows = exported_rows(file)?.inspect(|row| row.iter().for_each(&mut visit));
     let mut rows = rows.inspect(|row| capture_raft_metadata_row(row, &mut metadata_row)).peekable();
 
     let contents = if file.is_file() {
-        Machine::check(rows, || exported_rows(file))
+        Machine::validate_rows(rows, || exported_rows(file))
     } else {
         // The check reads the rows up to the last topic twice. A pipe can be read only once, so these rows are buffered
         // in memory.
@@ -79,7 +81,7 @@ pub(super) fn validate_export(
         let head = iter::from_fn(|| rows.next_if(|row| row.as_ref().is_ok_and(is_head)));
         let head: Vec<Row> = head.collect::<Result<_, _>>()?;
         let reread = || head.iter().cloned().map(Ok);
-        Machine::check(reread().chain(rows), || Ok(reread()))
+        Machine::validate_rows(reread().chain(rows), || Ok(reread()))
     };
 
     Ok((contents.map_err(snapshot_error)?, decode_metadata(metadata_row)?))

@@ -20,7 +20,7 @@ use super::{loading, recovery};
 use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, NodeKind, RaftEntry, RaftNode, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp};
-use crate::state::{self, Contents, Salvage};
+use crate::state::{self, CheckpointSummary, Salvage};
 use crate::storage::{Log, LogError, Row, Store, StoreError};
 
 /// No new cluster could be made.
@@ -91,7 +91,7 @@ pub(super) fn validate_backup(
     backup: &Path,
     visit: impl FnMut(&Row),
 ) -> Result<(BackupSummary, StoreMetadata, LogId), NewClusterError> {
-    let (Contents { applied: entry, position, time, topics, messages }, checkpoint_meta) =
+    let (CheckpointSummary { applied: entry, position, time, topics, messages }, checkpoint_meta) =
         loading::validate_export(backup, visit)?;
     let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
     Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))

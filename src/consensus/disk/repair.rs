@@ -10,7 +10,7 @@ use super::replica::{CheckpointError, Replica};
 use crate::consensus::Consensus;
 use crate::domain::TopicName;
 use crate::state::rows::PackedKey;
-use crate::state::{Machine, MissingMessages, PackedRows, RowContent, TopicLoss};
+use crate::state::{DamagedRowContent, Machine, MissingMessages, PackedRows, TopicLoss};
 use crate::storage::{Change, DamagedRow, Store, StoreError};
 use crate::task;
 
@@ -87,8 +87,9 @@ impl Consensus {
             bytes - row.bytes < BYTES_PER_REPAIR_MAX
         });
         let (contents, applied): (Vec<_>, _) = replica.read_state(|state| {
-            let content =
-                |DamagedRow { key, next, .. }: &DamagedRow| (*key, state.machine.row_content(key, next.as_ref()));
+            let content = |DamagedRow { key, next, .. }: &DamagedRow| {
+                (*key, state.machine.damaged_row_content(key, next.as_ref()))
+            };
             (damaged.iter().map(content).collect(), state.applied)
         });
         drop(lock);
@@ -97,9 +98,9 @@ impl Consensus {
         let mut wanted = Vec::new();
         for (key, content) in contents {
             match content {
-                RowContent::Known(rows) => repaired.push((key, rows)),
-                RowContent::Missing(messages) => wanted.push((key, messages)),
-                RowContent::Lost => {}
+                DamagedRowContent::Known(rows) => repaired.push((key, rows)),
+                DamagedRowContent::Missing(messages) => wanted.push((key, messages)),
+                DamagedRowContent::Lost => {}
             }
         }
 

@@ -102,9 +102,9 @@ pub(super) fn all_commands() -> BTreeSet<String> {
         }};
     }
     names! {
-        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishItems
-        PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissing
-        ClearPresence AllotNode Tick RecordDigest Upgrade ForgetKeys SetLimits
+        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishWithWriterSeq PublishItems
+        PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissingTopics
+        ClearPresence AllotNode Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
             create(one.clone(), expiring),
             Command::ChangeTopic { name: one.clone(), change: SettingsChange { retention, ..expiring_after(2) } },
             publish(&one, vec![message.clone(); 3]),
-            Command::PublishNumbered {
+            Command::PublishWithWriterSeq {
                 topic: other.clone(),
                 messages: vec![message.clone()],
                 create: Some(DefaultSettings::default()),
@@ -98,7 +98,7 @@ pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
 /// The last commands of a run. Returns the entry at which each node has recorded its digest.
 pub(super) async fn finish(mut client: Client) -> LogIndex {
     // Only now, since a retry whose key is forgotten would be stored again.
-    client.apply_all([Command::ForgetKeys { total_max: 50 }]).await;
+    client.apply_all([Command::EvictIdempotencyKeys { total_max: 50 }]).await;
     sleep(SECOND).await;
     client.apply_all([Command::Tick]).await;
     sleep(SECOND).await;

@@ -31,7 +31,7 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
     let page = process.replica.read(|machine| {
         let mut unread =
             HistoryScan::new(Arc::new(selection.clone()), WantedMessages::After(after), up_to).finish(machine).unread;
-        let located = iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty());
+        let located = iter::repeat_with(|| unread.take_next_batch(machine, up_to)).take_while(|refs| !refs.is_empty());
         machine.read_refs(&located.flatten().collect(), limit)
     });
     let in_memory = |source| match source {

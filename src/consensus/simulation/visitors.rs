@@ -29,7 +29,7 @@ pub(super) async fn come_and_go(mut client: Client, stop: CancellationToken) {
     loop {
         let joined = (0..4).map(|_| any_entry(&mut client.rng)).filter(|entry| !entry.topic.is_hub()).collect();
         let node = client.any_node();
-        client.apply_all([Command::JoinMissing { node, joined }]).await;
+        client.apply_all([Command::JoinMissingTopics { node, joined }]).await;
         for room in ROOMS {
             client.create(name(room)).await;
         }

@@ -66,7 +66,7 @@ impl DiskCapacity {
         };
 
         let are_duplicates =
-            |machine: &Machine| by_topic.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
+            |machine: &Machine| by_topic.iter().all(|(topic, messages)| machine.has_idempotency_keys(topic, messages));
         match no_room {
             Some(no_room) if !consensus.replica().read(are_duplicates) => Err(no_room),
             Some(_) | None => Ok(()),

@@ -238,7 +238,7 @@ fn state_findings(
     topics_max: Option<u64>,
     time: Timestamp,
 ) -> impl Iterator<Item = Finding> + use<> {
-    let usage = machine.usage();
+    let usage = machine.limit_usage();
     let limits = machine.limits();
     let findings = [
         machine.broken_presence_log(time).as_ref().map(Finding::presence_log_lost),

@@ -67,7 +67,7 @@ impl PresenceReporter {
         // These joins are written before the leaves, so that a user who switches topics stays online.
         if !joins_of_missing_topics.is_empty() {
             skipped += self
-                .write_report_if_format_allows(&Command::JoinMissing { node, joined: joins_of_missing_topics })
+                .write_report_if_format_allows(&Command::JoinMissingTopics { node, joined: joins_of_missing_topics })
                 .await?;
         }
         if !joined.is_empty() || !left.is_empty() {

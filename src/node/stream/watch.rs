@@ -209,7 +209,7 @@ mod tests {
             time: Timestamp::from_millis(millis),
             key_window: DedupWindow::default(),
             quotas: Quotas::default(),
-            commands: vec![Command::JoinMissing { node: NodeId::new(1), joined }],
+            commands: vec![Command::JoinMissingTopics { node: NodeId::new(1), joined }],
         };
         machine.apply_entry(LogIndex::new(1), entry, &mut Vec::new());
         machine.presence_version()

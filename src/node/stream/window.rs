@@ -84,7 +84,8 @@ impl ReplayTopicWindow {
     /// Removes and returns the topics and positions of the next unread messages up to `up_to`, in order.
     pub(super) fn take_next_messages(&self, node: &Node, up_to: Position) -> VecDeque<MessageRef> {
         let mut contents = self.0.lock();
-        let messages_taken = node.inner.consensus.replica().read(|machine| contents.unread.locate(machine, up_to));
+        let messages_taken =
+            node.inner.consensus.replica().read(|machine| contents.unread.take_next_batch(machine, up_to));
         contents.messages_taken += messages_taken.len();
         messages_taken
     }

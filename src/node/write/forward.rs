@@ -81,7 +81,10 @@ impl Forwarder {
         }
 
         let Proposed { index, outcomes } = proposed?;
-        Ok(Proposed { index, outcomes: outcomes.into_iter().map(|outcome| command.outcome_of(outcome)).collect() })
+        Ok(Proposed {
+            index,
+            outcomes: outcomes.into_iter().map(|outcome| command.restore_forwarded_outcome(outcome)).collect(),
+        })
     }
 }
 

@@ -67,7 +67,7 @@ impl Node {
         let create = self.auto_create_settings(&topic, deadline).await?;
         let command = match first {
             Some(first) if Box::pin(self.may_use_writer_seqs(deadline)).await? => {
-                Command::PublishNumbered { topic, messages, create, first }
+                Command::PublishWithWriterSeq { topic, messages, create, first }
             }
             _ => Command::Publish { topic, messages, create },
         };
@@ -98,7 +98,7 @@ impl Node {
         match (self.write(&command, deadline).await?, command) {
             (
                 Reply::Published(published),
-                Command::Publish { topic, messages, .. } | Command::PublishNumbered { topic, messages, .. },
+                Command::Publish { topic, messages, .. } | Command::PublishWithWriterSeq { topic, messages, .. },
             ) => {
                 let stored = messages.into_iter().zip(published);
                 Ok(stored.map(|(message, published)| stored_message(&topic, message, published)).collect())
@@ -119,7 +119,8 @@ impl Node {
         deadline: Instant,
     ) -> Result<Option<(usize, u64)>, WriteError> {
         let create = self.auto_create_settings(topic, deadline).await?;
-        let find = || self.inner.consensus.replica().read(|machine| machine.first_too_large(topic, messages, create));
+        let find =
+            || self.inner.consensus.replica().read(|machine| machine.first_oversized_message(topic, messages, create));
         if find().is_none() {
             return Ok(None);
         }

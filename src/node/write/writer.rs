@@ -275,7 +275,7 @@ impl Writer {
             return Err(WriteError::Refused(refusal));
         }
 
-        if let Some(cause) = command.cause().filter(|cause| cause.format() > self.formats.current())
+        if let Some(cause) = command.format_upgrade_cause().filter(|cause| cause.format() > self.formats.current())
             && !self.formats.initial_format_gate.is_under_way()
         {
             info!("beginning data format {}: {}", cause.format().get(), cause.text());

@@ -40,16 +40,16 @@ pub(crate) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
 /// Reads what [`encode_unversioned`] has written.
 pub(crate) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, rest) = take(bytes)?;
-    end(rest)?;
+    expect_end(rest)?;
     Ok(value)
 }
 
 /// Appends the fields that a later format version added. Defaults are omitted, so that the old encoding is unchanged.
-pub(in crate::state) fn extend<T: Serialize + Default + PartialEq>(bytes: Vec<u8>, added: &T) -> Vec<u8> {
+pub(in crate::state) fn append_extension<T: Serialize + Default + PartialEq>(bytes: Vec<u8>, added: &T) -> Vec<u8> {
     if *added == T::default() { bytes } else { append(bytes, added) }
 }
 
-/// Reads a value without a version, and the fields that [`extend`] appended.
+/// Reads a value without a version, and the fields that [`append_extension`] appended.
 pub(in crate::state) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default>(
     bytes: &[u8],
 ) -> Result<(T, U), CodecError> {
@@ -64,7 +64,7 @@ where
     T: Serialize + Default + PartialEq,
     U: Serialize + Default + PartialEq,
 {
-    if *later == U::default() { extend(bytes, earlier) } else { append(append(bytes, earlier), later) }
+    if *later == U::default() { append_extension(bytes, earlier) } else { append(append(bytes, earlier), later) }
 }
 
 /// Reads a value without a version, and the fields that [`append_two_extensions`] appended.
@@ -89,6 +89,6 @@ pub(in crate::state) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[
 }
 
 /// Checks that no bytes are left.
-pub(in crate::state) fn end(rest: &[u8]) -> Result<(), CodecError> {
+pub(in crate::state) fn expect_end(rest: &[u8]) -> Result<(), CodecError> {
     if rest.is_empty() { Ok(()) } else { Err(CodecError::Trailing { bytes: rest.len() }) }
 }

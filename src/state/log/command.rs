@@ -48,7 +48,7 @@ pub(crate) enum Command {
     },
     /// Publishes messages that have writer seqs, all or none of them. A topic accepts only a writer seq above the
     /// highest that it has stored.
-    PublishNumbered {
+    PublishWithWriterSeq {
         topic: TopicName,
         messages: Vec<NewMessage>,
         create: Option<DefaultSettings>,
@@ -75,7 +75,7 @@ pub(crate) enum Command {
         ticket: Ticket,
         expires_at: Timestamp,
     },
-    /// Revokes access that was granted before.
+    /// Revokes a token, a ticket, or all tokens that were issued to a subject so far.
     Revoke {
         /// The token, subject or ticket to revoke.
         whom: RevocationTarget,
@@ -94,7 +94,7 @@ pub(crate) enum Command {
     },
     /// Reports users who have subscribed to topics that don't exist yet, but will have presence enabled when they are
     /// created.
-    JoinMissing {
+    JoinMissingTopics {
         node: NodeId,
         joined: Vec<PresenceEntry>,
     },
@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// Raises the data format to version 9 or higher, which enables that version's rules.
     Upgrade(FormatVersion),
     /// Evicts some idempotency keys if all topics together have more than `total_max`.
-    ForgetKeys {
+    EvictIdempotencyKeys {
         total_max: u64,
     },
     /// Sets the cluster's limits on members, tickets, revocations and hub subscriptions to the leader's settings.
@@ -127,7 +127,7 @@ impl Command {
     /// Whether the command may be sent again after an unknown outcome.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
-            Self::Publish { .. } | Self::PublishNumbered { .. } | Self::PublishItems(_) => self
+            Self::Publish { .. } | Self::PublishWithWriterSeq { .. } | Self::PublishItems(_) => self
                 .topic_messages()
                 .into_iter()
                 .flat_map(|(_, messages)| messages)
@@ -140,7 +140,7 @@ impl Command {
             | Self::AdvanceWebhookCursor { .. }
             | Self::CreateTicket { .. }
             | Self::UpdatePresence { .. }
-            | Self::JoinMissing { .. }
+            | Self::JoinMissingTopics { .. }
             | Self::Tick
             | Self::RecordDigest => true,
             // A retry could undo what another command has done meanwhile, or do more than was asked.
@@ -152,13 +152,13 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllotNode => false,
             // Instead of retrying these commands, the leader checks again whether they are needed.
-            Self::Upgrade(_) | Self::ForgetKeys { .. } | Self::SetLimits(_) => false,
+            Self::Upgrade(_) | Self::EvictIdempotencyKeys { .. } | Self::SetLimits(_) => false,
         }
     }
 
     /// The messages of a publish, which rely on idempotency keys for deduplication. Empty for all other commands.
     pub(crate) fn topic_messages(&self) -> Vec<TopicMessages<'_>> {
-        if let Self::Publish { topic, messages, .. } | Self::PublishNumbered { topic, messages, .. } = self {
+        if let Self::Publish { topic, messages, .. } | Self::PublishWithWriterSeq { topic, messages, .. } = self {
             vec![(topic, messages)]
         } else if let Self::PublishItems(items) = self {
             items.iter().map(BatchItem::topic_messages).collect()
@@ -174,14 +174,14 @@ impl Command {
 pub struct EncodedCommand(Bytes);
 
 impl EncodedCommand {
-    /// Checks bytes from another node.
+    /// Checks that bytes from another node are a valid command.
     ///
     /// # Errors
     /// The bytes are not a command that this program knows.
     pub fn parse(bytes: Bytes) -> Result<Self, CodecError> {
         let (found, body) = FormatVersion::take(&bytes)?;
         let (command, rest) = Command::take(body)?;
-        codec::end(rest)?;
+        codec::expect_end(rest)?;
 
         let expected = command.format();
         if found == expected {

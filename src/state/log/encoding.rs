@@ -8,13 +8,13 @@
 //! |---|---|---|
 //! | 6 | retention, presence | among the command's fields |
 //! | 7 | expiry | after them, under a tag of its own |
-//! | 9 | end, presence log | after that, all within [`Format9Tag::WithSettings`] |
+//! | 9 | end, presence log | after that, all within [`Format9CommandTag::WithSettings`] |
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::codec::{self, CodecError, append};
-use super::format::Cause;
+use super::format::FormatUpgradeCause;
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply};
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{Ending, EndingChange, Expiry, RetentionChange, TopicName};
@@ -37,19 +37,19 @@ enum Tag {
     DeletePolicy,
     CreateTopicWithExpiry,
     ChangeTopicWithExpiry,
-    Format9(Format9Tag),
+    Format9(Format9CommandTag),
     UpgradeTo10,
-    JoinMissing,
+    JoinMissingTopics,
     UpgradeTo11,
-    PublishNumbered,
+    PublishWithWriterSeq,
     SetLimits,
 }
 
 /// Identifies the kind of an encoded command, for the commands that data format 9 added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Format9Tag {
+enum Format9CommandTag {
     Upgrade,
-    ForgetKeys,
+    EvictIdempotencyKeys,
     WithSettings,
     LiftRevocation,
     PublishItems,
@@ -63,29 +63,28 @@ type Format9SettingsChange = (EndingChange, Option<Option<TopicName>>);
 impl Command {
     /// The lowest format version that can express this command.
     pub(crate) fn format(&self) -> FormatVersion {
-        self.cause().map_or(FormatVersion::FIRST, Cause::format)
+        self.format_upgrade_cause().map_or(FormatVersion::FIRST, FormatUpgradeCause::format)
     }
 
     /// Why this command needs a newer format than [`FormatVersion::FIRST`], if it does.
-    pub(crate) fn cause(&self) -> Option<Cause> {
+    pub(crate) fn format_upgrade_cause(&self) -> Option<FormatUpgradeCause> {
         let hub_cause = |name: &TopicName| {
             if !name.is_hub() {
                 None
             } else if *name == TopicName::hub() {
-                Some(Cause::Hub)
+                Some(FormatUpgradeCause::Hub)
             } else {
-                Some(Cause::HubSubscriptions)
+                Some(FormatUpgradeCause::HubSubscriptions)
             }
         };
 
         match self {
-            _ if self.format_9_change().is_some() => Some(Cause::Settings),
+            _ if self.format_9_settings_change().is_some() => Some(FormatUpgradeCause::Settings),
             Self::CreateTopic { name, settings: change, .. } | Self::ChangeTopic { name, change } => {
-                if change.expiry.is_some() { Some(Cause::Expiry) } else { hub_cause(name) }
+                if change.expiry.is_some() { Some(FormatUpgradeCause::Expiry) } else { hub_cause(name) }
             }
-            Self::Publish { topic, messages, .. } => {
-                hub_cause(topic).or_else(|| messages.iter().any(|message| message.end).then_some(Cause::FinalMessage))
-            }
+            Self::Publish { topic, messages, .. } => hub_cause(topic)
+                .or_else(|| messages.iter().any(|message| message.end).then_some(FormatUpgradeCause::FinalMessage)),
             Self::DeleteTopic { .. }
             | Self::CreateTicket { .. }
             | Self::Revoke { .. }
@@ -94,26 +93,26 @@ impl Command {
             | Self::AllotNode
             | Self::Tick
             | Self::RecordDigest => None,
-            Self::SetPolicy { .. } | Self::DeletePolicy { .. } => Some(Cause::Policy),
-            Self::PublishItems(_) => Some(Cause::MultiTopicBatch),
-            Self::PublishOutboxBatch { .. } => Some(Cause::Outbox),
-            Self::AdvanceWebhookCursor { .. } => Some(Cause::Webhook),
-            Self::LiftRevocation(_) => Some(Cause::Lift),
-            Self::JoinMissing { .. } => Some(Cause::MissingTopic),
-            Self::Upgrade(FormatVersion::V9) => Some(Cause::Deletions),
-            Self::Upgrade(FormatVersion::MISSING_TOPICS) => Some(Cause::ManyTopics),
-            Self::Upgrade(_) => Some(Cause::Upgrade),
-            Self::PublishNumbered { .. } => Some(Cause::Numbered),
-            Self::ForgetKeys { .. } => Some(Cause::KeyLimit),
-            Self::SetLimits(limits) if *limits == Limits::default() => Some(Cause::LimitReached),
-            Self::SetLimits(_) => Some(Cause::Limits),
+            Self::SetPolicy { .. } | Self::DeletePolicy { .. } => Some(FormatUpgradeCause::Policy),
+            Self::PublishItems(_) => Some(FormatUpgradeCause::MultiTopicBatch),
+            Self::PublishOutboxBatch { .. } => Some(FormatUpgradeCause::Outbox),
+            Self::AdvanceWebhookCursor { .. } => Some(FormatUpgradeCause::Webhook),
+            Self::LiftRevocation(_) => Some(FormatUpgradeCause::LiftRevocation),
+            Self::JoinMissingTopics { .. } => Some(FormatUpgradeCause::MissingTopic),
+            Self::Upgrade(FormatVersion::V9) => Some(FormatUpgradeCause::Deletions),
+            Self::Upgrade(FormatVersion::MISSING_TOPICS) => Some(FormatUpgradeCause::ManyTopics),
+            Self::Upgrade(_) => Some(FormatUpgradeCause::Upgrade),
+            Self::PublishWithWriterSeq { .. } => Some(FormatUpgradeCause::WriterSeq),
+            Self::EvictIdempotencyKeys { .. } => Some(FormatUpgradeCause::KeyLimit),
+            Self::SetLimits(limits) if *limits == Limits::default() => Some(FormatUpgradeCause::LimitReached),
+            Self::SetLimits(_) => Some(FormatUpgradeCause::Limits),
         }
     }
 
     pub(super) fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
-        match self.format_9_change() {
+        match self.format_9_settings_change() {
             Some(change) => {
-                let bytes = append(bytes, &Tag::Format9(Format9Tag::WithSettings));
+                let bytes = append(bytes, &Tag::Format9(Format9CommandTag::WithSettings));
                 let bytes = self.append_fields(bytes);
                 append(bytes, &change)
             }
@@ -138,37 +137,39 @@ impl Command {
             Self::SetPolicy { pattern, policy } => append(bytes, &(Tag::SetPolicy, pattern, Format7Policy::of(policy))),
             Self::DeletePolicy { pattern } => append(bytes, &(Tag::DeletePolicy, pattern)),
             Self::Publish { topic, messages, create } => append(bytes, &(Tag::Publish, topic, messages, create)),
-            Self::PublishNumbered { topic, messages, create, first } => {
-                append(bytes, &(Tag::PublishNumbered, topic, messages, create, first))
+            Self::PublishWithWriterSeq { topic, messages, create, first } => {
+                append(bytes, &(Tag::PublishWithWriterSeq, topic, messages, create, first))
             }
-            Self::PublishItems(items) => append(bytes, &(Tag::Format9(Format9Tag::PublishItems), items)),
+            Self::PublishItems(items) => append(bytes, &(Tag::Format9(Format9CommandTag::PublishItems), items)),
             Self::PublishOutboxBatch { after_batch, rows } => {
-                append(bytes, &(Tag::Format9(Format9Tag::PublishOutboxBatch), after_batch, rows))
+                append(bytes, &(Tag::Format9(Format9CommandTag::PublishOutboxBatch), after_batch, rows))
             }
             Self::AdvanceWebhookCursor { epoch, to } => {
-                append(bytes, &(Tag::Format9(Format9Tag::AdvanceWebhookCursor), epoch, to))
+                append(bytes, &(Tag::Format9(Format9CommandTag::AdvanceWebhookCursor), epoch, to))
             }
             Self::CreateTicket { id, ticket, expires_at } => {
                 append(bytes, &(Tag::CreateTicket, id, ticket, expires_at))
             }
             Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
-            Self::LiftRevocation(whom) => append(bytes, &(Tag::Format9(Format9Tag::LiftRevocation), whom)),
+            Self::LiftRevocation(whom) => append(bytes, &(Tag::Format9(Format9CommandTag::LiftRevocation), whom)),
             Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
-            Self::JoinMissing { node, joined } => append(bytes, &(Tag::JoinMissing, node, joined)),
+            Self::JoinMissingTopics { node, joined } => append(bytes, &(Tag::JoinMissingTopics, node, joined)),
             Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
             Self::AllotNode => append(bytes, &Tag::AllotNode),
             Self::Tick => append(bytes, &Tag::Tick),
             Self::RecordDigest => append(bytes, &Tag::RecordDigest),
-            Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Format9Tag::Upgrade)),
+            Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Format9CommandTag::Upgrade)),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
             Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
-            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Format9(Format9Tag::ForgetKeys), total_max)),
+            Self::EvictIdempotencyKeys { total_max } => {
+                append(bytes, &(Tag::Format9(Format9CommandTag::EvictIdempotencyKeys), total_max))
+            }
             Self::SetLimits(limits) => append(bytes, &(Tag::SetLimits, limits)),
         }
     }
 
     /// The command's settings that need format 9, if it has any.
-    fn format_9_change(&self) -> Option<Format9SettingsChange> {
+    fn format_9_settings_change(&self) -> Option<Format9SettingsChange> {
         if let Self::CreateTopic { settings: change, .. } | Self::ChangeTopic { change, .. } = self {
             let change = (change.end, change.presence_log.clone());
             (change != Format9SettingsChange::default()).then_some(change)
@@ -183,14 +184,14 @@ impl Command {
     pub(crate) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         let mut fields = FieldReader(bytes);
         let command = match fields.next()? {
-            Tag::Format9(Format9Tag::WithSettings) => fields.command_with_settings()?,
+            Tag::Format9(Format9CommandTag::WithSettings) => fields.command_with_settings()?,
             tag => fields.command(tag)?,
         };
         Ok((command, fields.0))
     }
 }
 
-/// The bytes that are left to read.
+/// Decodes a command's fields one by one. It holds the bytes that are left to read.
 struct FieldReader<'a>(&'a [u8]);
 
 impl FieldReader<'_> {
@@ -222,38 +223,40 @@ impl FieldReader<'_> {
             }
             Tag::DeletePolicy => Command::DeletePolicy { pattern: self.next()? },
             Tag::Publish => Command::Publish { topic: self.next()?, messages: self.next()?, create: self.next()? },
-            Tag::PublishNumbered => Command::PublishNumbered {
+            Tag::PublishWithWriterSeq => Command::PublishWithWriterSeq {
                 topic: self.next()?,
                 messages: self.next()?,
                 create: self.next()?,
                 first: self.next()?,
             },
-            Tag::Format9(Format9Tag::PublishItems) => Command::PublishItems(self.next()?),
-            Tag::Format9(Format9Tag::PublishOutboxBatch) => {
+            Tag::Format9(Format9CommandTag::PublishItems) => Command::PublishItems(self.next()?),
+            Tag::Format9(Format9CommandTag::PublishOutboxBatch) => {
                 Command::PublishOutboxBatch { after_batch: self.next()?, rows: self.next()? }
             }
-            Tag::Format9(Format9Tag::AdvanceWebhookCursor) => {
+            Tag::Format9(Format9CommandTag::AdvanceWebhookCursor) => {
                 Command::AdvanceWebhookCursor { epoch: self.next()?, to: self.next()? }
             }
             Tag::CreateTicket => {
                 Command::CreateTicket { id: self.next()?, ticket: self.next()?, expires_at: self.next()? }
             }
             Tag::Revoke => Command::Revoke { whom: self.next()?, until: self.next()? },
-            Tag::Format9(Format9Tag::LiftRevocation) => Command::LiftRevocation(self.next()?),
+            Tag::Format9(Format9CommandTag::LiftRevocation) => Command::LiftRevocation(self.next()?),
             Tag::UpdatePresence => {
                 Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
             }
-            Tag::JoinMissing => Command::JoinMissing { node: self.next()?, joined: self.next()? },
+            Tag::JoinMissingTopics => Command::JoinMissingTopics { node: self.next()?, joined: self.next()? },
             Tag::ClearPresence => Command::ClearPresence { node: self.next()? },
             Tag::AllotNode => Command::AllotNode,
             Tag::Tick => Command::Tick,
             Tag::RecordDigest => Command::RecordDigest,
-            Tag::Format9(Format9Tag::Upgrade) => Command::Upgrade(FormatVersion::V9),
+            Tag::Format9(Format9CommandTag::Upgrade) => Command::Upgrade(FormatVersion::V9),
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),
-            Tag::Format9(Format9Tag::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
+            Tag::Format9(Format9CommandTag::EvictIdempotencyKeys) => {
+                Command::EvictIdempotencyKeys { total_max: self.next()? }
+            }
             Tag::SetLimits => Command::SetLimits(self.next()?),
-            Tag::Format9(Format9Tag::WithSettings) => return Err(UNKNOWN_TAG),
+            Tag::Format9(Format9CommandTag::WithSettings) => return Err(UNKNOWN_TAG),
         })
     }
 
@@ -356,7 +359,8 @@ pub(in crate::state) mod settings_in_outcome {
 }
 
 /// Encodes outcomes for the node that forwarded their commands. The protocol represents a refused batch item as an
-/// empty list of stored messages, and has no field for the reason. [`EncodedCommand::outcome_of`] restores the refusal.
+/// empty list of stored messages, and has no field for the reason. [`EncodedCommand::restore_forwarded_outcome`]
+/// restores the refusal.
 pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> Result<S::Ok, S::Error> {
     let none_stored = Ok(Reply::Published(Vec::new()));
     to.collect_seq(
@@ -367,9 +371,12 @@ pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> 
 impl EncodedCommand {
     /// Restores the outcome of this forwarded command from the leader's reply, which [encodes](serialize_outcomes) a
     /// refused multi-topic batch as an empty list of messages.
-    pub(crate) fn outcome_of(&self, received: Outcome) -> Outcome {
+    pub(crate) fn restore_forwarded_outcome(&self, received: Outcome) -> Outcome {
         let has_items = || {
-            matches!(codec::take(self.format_and_body().1), Ok(((Tag::Format9(Format9Tag::PublishItems), 1_u64..), _)))
+            matches!(
+                codec::take(self.format_and_body().1),
+                Ok(((Tag::Format9(Format9CommandTag::PublishItems), 1_u64..), _))
+            )
         };
         match received {
             Ok(Reply::Published(stored)) if stored.is_empty() && has_items() => Err(Refusal::Item(None)),

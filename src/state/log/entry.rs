@@ -68,7 +68,7 @@ impl Entry {
             rest = remaining;
         }
 
-        codec::end(rest)?;
+        codec::expect_end(rest)?;
         Ok(Self { time, key_window: dedup_window, quotas, commands })
     }
 }

@@ -72,17 +72,17 @@ impl FormatVersion {
     }
 }
 
-/// Declares [`Cause`] from rows of `Name: FORMAT, "words for operators";`.
+/// Declares [`FormatUpgradeCause`] from rows of `Name: FORMAT, "words for operators";`.
 macro_rules! causes {
     ($($name:ident: $format:ident, $text:literal;)+) => {
         /// Why a command needs a newer format than the first. The command's format and the manual's table of formats
         /// are derived from this.
         #[derive(Clone, Copy, Debug)]
-        pub(crate) enum Cause {
+        pub(crate) enum FormatUpgradeCause {
             $($name,)+
         }
 
-        impl Cause {
+        impl FormatUpgradeCause {
             #[cfg(test)]
             const ALL: &[Self] = &[$(Self::$name,)+];
 
@@ -109,7 +109,7 @@ causes! {
     Hub: HUB, "an update to the Mercure hub, or a leader with `--mercure-subscriptions`";
     Settings: V9, "a topic or policy with `\"endPermission\": \"manage\"`, `endAfterSeconds` or `presenceLog`";
     MultiTopicBatch: V9, "`POST /messages`";
-    Lift: V9, "a lifted revocation";
+    LiftRevocation: V9, "a lifted revocation";
     Outbox: V9, "a row of the outbox";
     Webhook: V9, "a leader with `--webhook-url`";
     Deletions: V9, "automatically when a topic that expires has ended, or topics and remembered deletions reach 9,000";
@@ -118,7 +118,7 @@ causes! {
     ManyTopics: MISSING_TOPICS, "automatically when there are 20,000 topics";
     MissingTopic: MISSING_TOPICS, "automatically when a user reads a topic that doesn't exist, and will have presence";
     Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`, or a node that joins with `--ephemeral`";
-    Numbered: WRITER_SEQ, "automatically when an LLM response is written while idempotency keys fill half of `--key-max-total`";
+    WriterSeq: WRITER_SEQ, "automatically when an LLM response is written while idempotency keys fill half of `--key-max-total`";
     Limits: LIMITS, "a leader that changes `--max-members`, `--max-tickets`, `--max-revocations` or `--mercure-max-subscriptions`";
     LimitReached: LIMITS, "automatically when members, tickets or the hub's subscriptions reach their limit";
 }
@@ -133,7 +133,7 @@ mod tests {
     const HEADING: &str = "| Format | Oldest release that reads it | Begins with |\n|---|---|---|\n";
 
     fn row(format: FormatVersion) -> String {
-        let causes = Cause::ALL.iter().filter(|cause| cause.format() == format).map(|cause| cause.text());
+        let causes = FormatUpgradeCause::ALL.iter().filter(|cause| cause.format() == format).map(|cause| cause.text());
         let new_cluster = match format {
             FormatVersion::FIRST => Some(
                 "a cluster that was created before 0.5.0, or [for older releases](#older-releases-in-a-new-cluster)",

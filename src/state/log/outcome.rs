@@ -29,7 +29,7 @@ pub(crate) enum Reply {
     NodeAllotted(NodeId),
     /// The command has nothing to report.
     Done,
-    /// The state was hashed. See [`Machine::digest_checkpoint`](crate::state::Machine::digest_checkpoint).
+    /// A [digest of the state](crate::state::Machine::digest_checkpoint) was recorded, so that nodes can be compared.
     Marked {
         entry: LogIndex,
     },
@@ -139,7 +139,7 @@ pub enum Event {
         version: u64,
         change: Arc<RosterChange>,
     },
-    /// A user has come online or gone offline: is now a member of some topic, or of none.
+    /// A user has come online or gone offline, which means that they are now a member of some topic, or of none.
     Status {
         user: UserId,
         position: Position,

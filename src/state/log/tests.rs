@@ -30,7 +30,7 @@ fn the_encoding_of_format_version_9_is_stable() {
         ([1, 1, 1, 1, 60, 1, 1, 1, b'b'], [1, b'a', 1, b'1', 2, b'{', b'}', 0, 0, 1, 1, 2, 3, 1]);
     let expected: [(Command, &[&[u8]]); 8] = [
         (Command::Upgrade(FormatVersion::V9), &[&[0]]),
-        (Command::ForgetKeys { total_max: 7 }, &[&[1, 7]]),
+        (Command::EvictIdempotencyKeys { total_max: 7 }, &[&[1, 7]]),
         (Command::ChangeTopic { name: name("a"), change }, &[&[2, 1, 1, b'a', 0, 0, 0, 0], &settings]),
         (
             Command::CreateTopic { name: name("a"), settings: expiring, default: RETENTION.into() },
@@ -59,7 +59,7 @@ fn the_encoding_of_format_version_10_is_stable() {
     let joined = vec![PresenceEntry { topic: name("a"), user: UserId::parse("b").expect("a user"), data: None }];
     let expected: [(Command, &[u8]); 2] = [
         (Command::Upgrade(FormatVersion::MISSING_TOPICS), &[10, 16]),
-        (Command::JoinMissing { node: NodeId::new(2), joined }, &[10, 17, 2, 1, 1, b'a', 1, b'b', 0]),
+        (Command::JoinMissingTopics { node: NodeId::new(2), joined }, &[10, 17, 2, 1, 1, b'a', 1, b'b', 0]),
     ];
     for (command, bytes) in expected {
         assert_eq!(command.encode().as_bytes(), bytes, "{command:?}");
@@ -75,7 +75,7 @@ fn the_encoding_of_format_version_11_is_stable() {
         (Command::Upgrade(FormatVersion::WRITER_SEQ), &[11, 18]),
         (Command::SetLimits(limits), &[11, 20, 1, 2, 3, 4]),
         (
-            Command::PublishNumbered { topic, messages, create: None, first },
+            Command::PublishWithWriterSeq { topic, messages, create: None, first },
             &[11, 19, 1, b'a', 1, 1, b'1', 2, b'{', b'}', 0, 0, 0, 7],
         ),
     ];
@@ -114,7 +114,7 @@ fn outcomes_reach_another_node_in_the_released_protocol() {
     assert_eq!(bytes, [3, 0, 6, 1, 1, 1, 2, 3, 0, 0, 4, 0]);
 
     let none_stored = codec::decode_unversioned::<Vec<Outcome>>(&bytes).expect("outcomes").remove(2);
-    let meaning = |command: Command| command.encode().outcome_of(none_stored.clone());
+    let meaning = |command: Command| command.encode().restore_forwarded_outcome(none_stored.clone());
     assert_eq!(meaning(Command::PublishItems(vec![line()])), Err(Refusal::Item(None)));
     assert_eq!(meaning(Command::PublishItems(Vec::new())), none_stored);
     assert_eq!(meaning(Command::Publish { topic: name("a"), messages: Vec::new(), create: None }), none_stored);

@@ -24,7 +24,7 @@ type RowResult<E> = Result<(Vec<u8>, Vec<u8>), E>;
 
 /// A summary of the state that the checked rows contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(crate) struct CheckpointSummary {
     pub(crate) applied: LogIndex,
     /// The position of the newest message.
     pub(crate) position: Position,
@@ -41,19 +41,19 @@ impl Machine {
     ///
     /// # Errors
     /// Fails whenever [`Self::restore`] would, but may report a different inconsistency.
-    pub(crate) fn check<E, I: Iterator<Item = RowResult<E>>>(
+    pub(crate) fn validate_rows<E, I: Iterator<Item = RowResult<E>>>(
         rows: impl Iterator<Item = RowResult<E>>,
         reopen_rows: impl Fn() -> Result<I, E>,
-    ) -> Result<Contents, RestoreError<E>> {
+    ) -> Result<CheckpointSummary, RestoreError<E>> {
         let mut rows = RowCursor::new(rows)?;
         if rows.key != Some(RowKey::Meta) {
-            return rows.finish().map(|()| Contents::default());
+            return rows.finish().map(|()| CheckpointSummary::default());
         }
 
         let (format, meta, added) = rows.decode_and_advance(rows::decode_meta)?;
         let mut topics = TopicRowScanner { meta: &meta, names: NameHashes::new(meta.topics), reopen_rows };
         let MetaRow { applied, position, time, .. } = meta;
-        let mut contents = Contents { applied, position, time, topics: 0, messages: 0 };
+        let mut contents = CheckpointSummary { applied, position, time, topics: 0, messages: 0 };
 
         topics.read(&mut rows, |_, topic| {
             contents.topics += usize::from(!topic.name.is_hub());

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::row_set::Changes;
-use super::rows::{self, MetaAdditions, MetaRow, PackedRowDeletion, PolicyCounters, RowChange, RowKey, TopicRow};
+use super::row_set::RowSetChanges;
+use super::rows::{self, MetaRow, MetaRowExtensions, PackedRowDeletion, PolicyCounters, RowChange, RowKey, TopicRow};
 use crate::domain::{LogIndex, Position, Seq};
 use crate::state::access::{RevocationItem, TicketItem};
 use crate::state::log::codec;
@@ -26,18 +26,18 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 60;
 pub struct Checkpoint {
     format: FormatVersion,
     meta: MetaRow,
-    added: MetaAdditions,
+    added: MetaRowExtensions,
     topics: TopicChanges,
     /// Which stored messages each topic has evicted.
     evicted: Vec<(TopicId, PackedRowDeletion)>,
     /// The new messages that were still retained when the checkpoint began.
     messages: Arc<Memtable>,
-    tombstones: Changes<Tombstone>,
-    tickets: Changes<TicketItem>,
-    revocations: Changes<RevocationItem>,
+    tombstones: RowSetChanges<Tombstone>,
+    tickets: RowSetChanges<TicketItem>,
+    revocations: RowSetChanges<RevocationItem>,
     /// Presence: the users who read each topic.
-    members: Changes<Box<MemberRow>>,
-    policies: Changes<PolicyRow>,
+    members: RowSetChanges<Box<MemberRow>>,
+    policies: RowSetChanges<PolicyRow>,
 }
 
 impl Machine {
@@ -59,7 +59,7 @@ impl Machine {
         Some(Checkpoint {
             format: self.format,
             meta: self.meta(),
-            added: self.meta_additions(),
+            added: self.meta_row_extensions(),
             topics: self.topics.take_changes(),
             evicted: frozen.evicted.iter().filter_map(|id| self.topics.by_id(*id)).map(deletion).collect(),
             messages: frozen.messages,
@@ -74,12 +74,12 @@ impl Machine {
     /// Makes the next checkpoint write the metadata row with this key, or delete it if the state has no such row.
     pub(crate) fn mark_row_changed(&mut self, key: &[u8]) {
         match RowKey::parse(key) {
-            Some(RowKey::Topic(id)) => self.topics.touch(id),
-            Some(RowKey::Tombstone(number)) => self.tombstones.rows.touch(number),
-            Some(RowKey::Ticket(number)) => self.access.tickets.rows.touch(number),
-            Some(RowKey::Revocation(number)) => self.access.revocations.rows.touch(number),
-            Some(RowKey::Member(number)) => self.presence.rows.touch(number),
-            Some(RowKey::Policy(number)) => self.policies.0.touch(number),
+            Some(RowKey::Topic(id)) => self.topics.mark_changed(id),
+            Some(RowKey::Tombstone(number)) => self.tombstones.rows.mark_changed(number),
+            Some(RowKey::Ticket(number)) => self.access.tickets.rows.mark_changed(number),
+            Some(RowKey::Revocation(number)) => self.access.revocations.rows.mark_changed(number),
+            Some(RowKey::Member(number)) => self.presence.rows.mark_changed(number),
+            Some(RowKey::Policy(number)) => self.policies.0.mark_changed(number),
             Some(RowKey::Meta | RowKey::Messages(..) | RowKey::IdempotencyKeys(..) | RowKey::Consensus) | None => {}
         }
     }
@@ -142,7 +142,7 @@ impl Machine {
             topics: self.topics.len() as u64,
             tombstones: self.tombstones.rows.len() as u64,
             next_tombstone: self.tombstones.rows.next(),
-            tombstones_pruned_up_to: self.tombstones.forgotten.up_to,
+            tombstones_pruned_up_to: self.tombstones.dropped.up_to,
             tickets: self.access.tickets.len(),
             next_ticket: self.access.tickets.rows.next(),
             revocations: self.access.revocations.len(),
@@ -153,15 +153,21 @@ impl Machine {
         }
     }
 
-    pub(super) fn meta_additions(&self) -> MetaAdditions {
+    pub(super) fn meta_row_extensions(&self) -> MetaRowExtensions {
         let policies = PolicyCounters { count: self.policies.0.len() as u64, next: self.policies.0.next() };
-        let summaries = Arc::clone(&self.tombstones.forgotten.summaries);
-        MetaAdditions { policies, summaries, outbox: self.outbox_batch(), webhook: self.webhook, limits: self.limits }
+        let summaries = Arc::clone(&self.tombstones.dropped.summaries);
+        MetaRowExtensions {
+            policies,
+            summaries,
+            outbox: self.outbox_batch(),
+            webhook: self.webhook,
+            limits: self.limits,
+        }
     }
 }
 
 pub(in crate::state) fn encoded_row(topic: &Topic) -> Vec<u8> {
-    rows::encode_topic(&row(topic), &topic.lifetime(), &topic.additions())
+    rows::encode_topic(&row(topic), &topic.lifetime(), &topic.row_extensions())
 }
 
 pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
@@ -173,7 +179,7 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
         retention: topic.settings.retention,
         presence: topic.settings.presence,
         created_at: topic.created_at,
-        predecessor_offsets: topic.predecessor_offsets(),
+        predecessor_positions: topic.predecessor_positions(),
         evicted: topic.evicted,
         last_position: topic.last_position(),
         first_seq: Seq::new(seqs.start),

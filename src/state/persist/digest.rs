@@ -64,7 +64,8 @@ impl Digest {
     }
 }
 
-/// Checksum of a message's type, headers and value. No separators, since damage doesn't move bytes between the parts.
+/// Checksum of a message's type, headers and value. They are hashed without separators, since damage doesn't move bytes
+/// from one of them to another.
 pub(in crate::state) fn checksum(message: &Message) -> u32 {
     let Message { value, headers, kind, .. } = message;
     let kind = kind.as_ref().map_or("", EventType::as_str);
@@ -83,7 +84,7 @@ pub(super) fn of_topic_row(row: &[u8]) -> Digest {
 
 /// How many recent digests of the whole state are kept for comparing nodes. A few are enough, because each is fetched
 /// right after it is recorded.
-pub(super) const DIGEST_CHECKPOINTS_MAX: usize = 4;
+pub(super) const RECENT_DIGESTS_MAX: usize = 4;
 
 /// The version of the digest's definition. It is hashed too, so that digests with different definitions don't match.
 const VERSION: u8 = 5;
@@ -136,8 +137,10 @@ impl Machine {
     /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies.
     /// All are kept up to date, so this takes constant time.
     pub(in crate::state) fn record_digest(&mut self) {
-        let mut digest =
-            Digest::of_row(&RowKey::Meta.encode(), &rows::encode_meta(VERSION, &self.meta(), &self.meta_additions()));
+        let mut digest = Digest::of_row(
+            &RowKey::Meta.encode(),
+            &rows::encode_meta(VERSION, &self.meta(), &self.meta_row_extensions()),
+        );
         digest.add(self.topics.preserve_digests_at(self.applied));
         digest.add(self.tombstones.rows.digest());
         digest.add(self.access.tickets.rows.digest());
@@ -145,7 +148,7 @@ impl Machine {
         digest.add(self.presence.rows.digest());
         digest.add(self.policies.0.digest());
 
-        if self.recent_digests.len() == DIGEST_CHECKPOINTS_MAX {
+        if self.recent_digests.len() == RECENT_DIGESTS_MAX {
             self.recent_digests.pop_front();
         }
         self.recent_digests.push_back(RecordedDigest {
@@ -172,8 +175,8 @@ impl Machine {
         self.topics.digests_at(entry, after, limit)
     }
 
-    /// The digest checkpoint at an entry, if it is still kept. The first call collects the digests of all topics, which
-    /// are available only until topics have changed a million times.
+    /// The digests of the whole state and of each topic at an entry, if they are still kept. The first call collects
+    /// the digests of all topics, which are available only until topics have changed a million times.
     #[must_use]
     pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         let recorded = self.recorded_digest(entry)?;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::digest::Digest;
 use super::rows::{self, PackedKey, RowKey, TopicRow};
 use crate::domain::{Position, TopicName};
-use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
+use crate::state::topics::topic::{LastEvictedMessage, MessageMeta, TopicId};
 
 /// How many of a topic's records a backup of a damaged store omits. It omits all records up to the newest lost one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +115,7 @@ fn keep_intact_messages<E>(
     let before = oldest.map_or(row.last_position, |meta| Position::new(meta.position.get() - 1));
     if lost > 0 || before < row.evicted.position {
         let created_at = oldest.map_or(row.evicted.created_at, |meta| meta.created_at);
-        row.evicted = Evicted { position: before, created_at };
+        row.evicted = LastEvictedMessage { position: before, created_at };
     }
     row.first_seq = first;
     Ok(lost)

@@ -9,7 +9,7 @@ use crate::domain::{Timestamp, lookup_hash};
 use crate::state::holders::RowsByHolder;
 use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 
-/// An item, as its metadata row stores it.
+/// An entry of the map with its expiry time, as its metadata row stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Item<K, V> {
     pub(in crate::state) key: K,
@@ -29,7 +29,7 @@ pub(in crate::state) struct ExpiringMap<K, V> {
     row_ids: BTreeMap<K, u64>,
     by_expiry: BTreeSet<(Timestamp, u64)>,
     names: IndexNamesFn<V>,
-    /// The hash of each name, and the row that has it.
+    /// An index of the items by names such as a ticket's subject. It holds pairs of a name's hash and a row id.
     by_name: BTreeSet<(u64, u64)>,
     /// The row ids by owner. Items without an owner are listed under the empty name.
     by_owner: RowsByHolder,

@@ -12,7 +12,8 @@ const NAMES_PER_PASS: u64 = 4_000_000;
 /// will include a duplicate name if there is one.
 const REPEATED_HASHES_MAX: usize = 16;
 
-/// Each pass sorts one partition of the hashes. If it finds equal hashes, the next pass compares their names.
+/// Detects duplicate topic names in several passes. Each pass sorts one partition of the hashes. If it finds equal
+/// hashes, the next pass compares their names.
 pub(super) struct NameHashes {
     partitions: u64,
     pass: u64,

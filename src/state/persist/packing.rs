@@ -14,7 +14,7 @@ use crate::state::log::codec::{self, CodecError};
 const ROW_BYTES_MAX: usize = 8192;
 
 /// An upper bound on the rows needed to pack `records` messages, which belong to `topics` topics and total `bytes`.
-pub(in crate::state) fn rows_max(records: usize, topics: usize, bytes: u64) -> usize {
+pub(in crate::state) fn row_count_upper_bound(records: usize, topics: usize, bytes: u64) -> usize {
     // Any two consecutive rows of a topic together exceed `ROW_BYTES_MAX`.
     let full = usize::try_from(bytes).unwrap_or(usize::MAX) / ROW_BYTES_MAX;
     records.min(full.saturating_mul(2).saturating_add(topics))
@@ -87,7 +87,7 @@ mod tests {
             }
             prop_assert!(rows.windows(2).all(|two| two[0].1.len() + two[1].1.len() + 10 > ROW_BYTES_MAX));
             let bytes: usize = rows.iter().map(|(_, row)| row.len() + 10).sum();
-            prop_assert!(rows.len() <= rows_max(records.len(), 1, bytes as u64));
+            prop_assert!(rows.len() <= row_count_upper_bound(records.len(), 1, bytes as u64));
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) type PackedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// What a damaged packed row must contain, and where a repair can get that content.
 #[derive(Debug)]
-pub(crate) enum RowContent {
+pub(crate) enum DamagedRowContent {
     /// The rows to write, rebuilt from the idempotency keys in memory. The list is empty if nothing in the row is
     /// retained.
     Known(PackedRows),
@@ -46,27 +46,28 @@ pub(crate) struct MissingMessages {
 
 impl Machine {
     /// The content of the stored row with this key, which ends before the row `next`. No checkpoint may be in progress.
-    pub(crate) fn row_content(&self, key: &PackedKey, next: Option<&PackedKey>) -> RowContent {
+    pub(crate) fn damaged_row_content(&self, key: &PackedKey, next: Option<&PackedKey>) -> DamagedRowContent {
         let content = match RowKey::parse(key) {
             Some(RowKey::Messages(id, first)) => self.topics.by_id(id).and_then(|topic| {
-                let expected: Vec<_> = topic.retained.range(self.seqs_in_row(topic, first, next)).copied().collect();
+                let expected: Vec<_> =
+                    topic.retained.range(self.retained_seqs_in_row(topic, first, next)).copied().collect();
                 let positions = expected.first()?.position..expected.last()?.position.next();
-                Some(RowContent::Missing(MissingMessages { id, topic: topic.name.clone(), positions, expected }))
+                Some(DamagedRowContent::Missing(MissingMessages { id, topic: topic.name.clone(), positions, expected }))
             }),
             Some(RowKey::IdempotencyKeys(id, first)) => self.topics.by_id(id).map(|topic| {
                 if self.newest_lost_key(topic).is_some_and(|(lost, _)| lost >= first) {
-                    return RowContent::Lost;
+                    return DamagedRowContent::Lost;
                 }
 
                 let end = match next.and_then(|next| RowKey::parse(next)) {
                     Some(RowKey::IdempotencyKeys(other, next)) if other == id => next,
                     _ => u64::MAX,
                 };
-                RowContent::Known(encode(rows::pack_idempotency_keys(id, topic.keys.stored(first..end).iter())))
+                DamagedRowContent::Known(encode(rows::pack_idempotency_keys(id, topic.keys.stored(first..end).iter())))
             }),
             _ => None,
         };
-        content.unwrap_or(RowContent::Known(Vec::new()))
+        content.unwrap_or(DamagedRowContent::Known(Vec::new()))
     }
 
     /// The topics that have lost data, either at startup or in the given damaged rows. `damaged` yields the key of each
@@ -78,7 +79,7 @@ impl Machine {
         let in_rows = damaged.filter_map(|(key, next)| {
             let Some(RowKey::Messages(id, first)) = RowKey::parse(&key) else { return None };
             let topic = self.topics.by_id(id)?;
-            Some((topic, Some(self.seqs_in_row(topic, first, next.as_ref()).next_back()?)))
+            Some((topic, Some(self.retained_seqs_in_row(topic, first, next.as_ref()).next_back()?)))
         });
 
         let mut topics = BTreeMap::new();
@@ -97,7 +98,7 @@ impl Machine {
     }
 
     /// The retained messages of the stored row that begins at `first`, and ends before the row `next`.
-    fn seqs_in_row(&self, topic: &Topic, first: Position, next: Option<&PackedKey>) -> Range<u64> {
+    fn retained_seqs_in_row(&self, topic: &Topic, first: Position, next: Option<&PackedKey>) -> Range<u64> {
         let end = match next.and_then(|next| RowKey::parse(next)) {
             Some(RowKey::Messages(other, next)) if other == topic.id => next,
             _ => self.payloads.first_unstored(),

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::digest::{self, RecentDigests};
-use super::rows::{self, MetaAdditions, MetaRow, PackedKey, PolicyCounters, RowKey};
+use super::rows::{self, MetaRow, MetaRowExtensions, PackedKey, PolicyCounters, RowKey};
 use super::topics_builder::TopicsBuilder;
 use crate::domain::{Epoch, Position, Timestamp};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::presence::{MemberRow, Presence, TopicRef, UnloggedPresenceChanges};
 use crate::state::read::timeline::Timeline;
-use crate::state::topics::deleted_messages::DeletedMessageTimes;
-use crate::state::topics::forgotten::DroppedTombstones;
-use crate::state::topics::lost_keys::KeyDeletionTimes;
+use crate::state::topics::deleted_message_times::DeletedMessageTimes;
+use crate::state::topics::dropped_tombstones::DroppedTombstones;
+use crate::state::topics::key_deletion_times::KeyDeletionTimes;
 use crate::state::topics::payloads::Payloads;
 use crate::state::topics::policies::Policies;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
@@ -135,7 +135,7 @@ impl MachineBuilder {
     /// state machine.
     pub(crate) fn reusing(topics: UnindexedTopics) -> Self {
         let empty = Machine::new();
-        let new = Self::new(empty.format, empty.meta(), empty.meta_additions(), TopicsBuilder::reusing(topics));
+        let new = Self::new(empty.format, empty.meta(), empty.meta_row_extensions(), TopicsBuilder::reusing(topics));
         Self { has_meta: false, ..new }
     }
 
@@ -202,10 +202,10 @@ impl MachineBuilder {
         Ok(())
     }
 
-    fn new(format: FormatVersion, meta: MetaRow, added: MetaAdditions, topics: TopicsBuilder) -> Self {
-        let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
-        let forgotten = DroppedTombstones { up_to: meta.tombstones_pruned_up_to, summaries };
-        let tombstones = Tombstones::new(meta.next_tombstone, forgotten);
+    fn new(format: FormatVersion, meta: MetaRow, added: MetaRowExtensions, topics: TopicsBuilder) -> Self {
+        let MetaRowExtensions { policies, summaries, outbox, webhook, limits } = added;
+        let dropped = DroppedTombstones { up_to: meta.tombstones_pruned_up_to, summaries };
+        let tombstones = Tombstones::new(meta.next_tombstone, dropped);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
         let PolicyCounters { count: policy_count, next } = policies;
@@ -302,12 +302,12 @@ impl MachineBuilder {
             webhook,
             limits,
             quotas: Quotas::default(),
-            window: DedupWindow::default(),
+            dedup_window: DedupWindow::default(),
             unlogged_presence_changes: UnloggedPresenceChanges::default(),
-            lost_keys: KeyDeletionTimes::unknown_up_to(meta.time),
-            deleted_messages: DeletedMessageTimes::unknown_up_to(meta.time, meta.position),
+            key_deletion_times: KeyDeletionTimes::unknown_up_to(meta.time),
+            deleted_message_times: DeletedMessageTimes::unknown_up_to(meta.time, meta.position),
             timeline,
-            restored: meta.applied,
+            restored_checkpoint_index: meta.applied,
             placeholders: BTreeMap::new(),
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),

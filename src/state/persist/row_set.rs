@@ -21,7 +21,7 @@ pub(in crate::state) struct RowSet<T> {
 }
 
 /// Changed rows by id: `None` for those to delete.
-pub(in crate::state) type Changes<T> = Vec<(u64, Option<T>)>;
+pub(in crate::state) type RowSetChanges<T> = Vec<(u64, Option<T>)>;
 
 impl<T: Clone + Serialize> RowSet<T> {
     /// An empty set. `next` is the id of the first row to be inserted.
@@ -134,14 +134,14 @@ impl<T: Clone + Serialize> RowSet<T> {
     }
 
     /// Makes the next checkpoint write this row, or delete it from the store if it doesn't exist.
-    pub(in crate::state) fn touch(&mut self, row_id: u64) {
+    pub(in crate::state) fn mark_changed(&mut self, row_id: u64) {
         if self.changed.insert(row_id) {
             self.changed_bytes += self.rows.get(&row_id).map_or(0, |row| digest_and_disk_bytes(row).1);
         }
     }
 
     /// The changes since the last call, or since the state machine was restored.
-    pub(in crate::state) fn take_changes(&mut self) -> Changes<T> {
+    pub(in crate::state) fn take_changes(&mut self) -> RowSetChanges<T> {
         let changed = std::mem::take(&mut self.changed);
         self.changed_bytes = 0;
         changed.into_iter().map(|row_id| (row_id, self.rows.get(&row_id).cloned())).collect()

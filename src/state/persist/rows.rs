@@ -4,8 +4,8 @@
 //!
 //! | kind      | key                           | value, in postcard                                             |
 //! |-----------|-------------------------------|----------------------------------------------------------------|
-//! | meta      | `01`                          | format version (one byte), `MetaRow`, `MetaAdditions`          |
-//! | topic     | `02` topic id                 | `TopicRow`, `TopicLifetime`, `TopicAdditions`                  |
+//! | meta      | `01`                          | format version (one byte), `MetaRow`, `MetaRowExtensions`          |
+//! | topic     | `02` topic id                 | `TopicRow`, `TopicLifetime`, `TopicRowExtensions`                  |
 //! | messages  | `03` topic id, position of the first | for each: seq, time, value, headers, type               |
 //! | keys      | `04` topic id, number of the first   | for each: key, fingerprint, position, seq, time         |
 //! | tombstone | `05` number                   | name, last message, last position at its deletion, is gone     |
@@ -34,10 +34,10 @@ use crate::domain::{
 };
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::encoding::{Format7Policy, Format9Settings};
-use crate::state::topics::forgotten::Summary;
+use crate::state::topics::dropped_tombstones::TombstoneSummary;
 use crate::state::topics::keys::IdempotencyRecord;
-use crate::state::topics::tombstones::LastOffsets;
-use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
+use crate::state::topics::tombstones::DeletedTopicPositions;
+use crate::state::topics::topic::{LastEvictedMessage, MessageMeta, TopicId};
 use crate::state::{FormatVersion, Limits, OutboxBatch, PolicyRow};
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
@@ -284,19 +284,19 @@ pub(in crate::state) struct PolicyCounters {
 
 /// The fields that later formats append to the [`MetaRow`].
 #[derive(Debug)]
-pub(in crate::state) struct MetaAdditions {
+pub(in crate::state) struct MetaRowExtensions {
     /// Format 7 added the policy counters.
     pub(in crate::state) policies: PolicyCounters,
     /// Format 9 added the summaries of deleted topics, as well as `outbox` and `webhook`.
-    pub(in crate::state) summaries: Arc<Vec<Summary>>,
+    pub(in crate::state) summaries: Arc<Vec<TombstoneSummary>>,
     pub(in crate::state) outbox: Arc<OutboxBatch>,
     pub(in crate::state) webhook: Option<(Epoch, Position)>,
     /// Format 11 added the limits.
     pub(in crate::state) limits: Limits,
 }
 
-pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> Vec<u8> {
-    let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
+pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaRowExtensions) -> Vec<u8> {
+    let MetaRowExtensions { policies, summaries, outbox, webhook, limits } = added;
     let bytes = codec::encode(version, row);
     let format_9_fields = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
     if *limits == Limits::default() {
@@ -306,7 +306,7 @@ pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> 
     }
 }
 
-pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaAdditions), CodecError> {
+pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaRowExtensions), CodecError> {
     let (format, rest) = match bytes.split_first() {
         Some((&UNPACKED_FORMAT, rest)) => (FormatVersion::FIRST, rest),
         _ => FormatVersion::take(bytes)?,
@@ -317,7 +317,7 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaA
 
     let summaries = Arc::new(summaries);
     let outbox = Arc::new(outbox);
-    Ok((format, row, MetaAdditions { policies, summaries, outbox, webhook, limits }))
+    Ok((format, row, MetaRowExtensions { policies, summaries, outbox, webhook, limits }))
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -327,8 +327,8 @@ pub(in crate::state) struct TopicRow {
     pub(super) presence: bool,
     pub(in crate::state) created_at: Timestamp,
     /// The last positions of deleted topics with the same name, used to tell resuming clients what they missed.
-    pub(in crate::state) predecessor_offsets: LastOffsets,
-    pub(in crate::state) evicted: Evicted,
+    pub(in crate::state) predecessor_positions: DeletedTopicPositions,
+    pub(in crate::state) evicted: LastEvictedMessage,
     pub(in crate::state) last_position: Position,
     pub(in crate::state) first_seq: Seq,
     pub(in crate::state) next_seq: Seq,
@@ -351,27 +351,29 @@ pub(in crate::state) struct TopicLifetime {
 
 /// The fields that formats 9 and 11 append to a topic's row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct TopicAdditions {
+pub(in crate::state) struct TopicRowExtensions {
     pub(in crate::state) settings: Format9Settings,
     pub(in crate::state) end_set_at: Timestamp,
     /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
-    pub(in crate::state) keys_forgotten_up_to: Timestamp,
+    pub(in crate::state) keys_evicted_early_up_to: Timestamp,
     /// Format 11 added this field, so it is encoded separately after the others, and omitted if it is zero.
     #[serde(skip)]
     pub(in crate::state) writer_seq: WriterSeq,
 }
 
-pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicAdditions) -> Vec<u8> {
+pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicRowExtensions) -> Vec<u8> {
     let bytes = codec::encode_unversioned(row);
     let bytes = codec::append_two_extensions(bytes, lifetime, added);
-    codec::extend(bytes, &added.writer_seq)
+    codec::append_extension(bytes, &added.writer_seq)
 }
 
-pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
+pub(in crate::state) fn decode_topic(
+    bytes: &[u8],
+) -> Result<(TopicRow, TopicLifetime, TopicRowExtensions), CodecError> {
     let (row, rest) = codec::take(bytes)?;
-    let (lifetime, added, writer_seq): (_, TopicAdditions, _) =
+    let (lifetime, added, writer_seq): (_, TopicRowExtensions, _) =
         if rest.is_empty() { Default::default() } else { codec::decode_with_two_extensions(rest)? };
-    Ok((row, lifetime, TopicAdditions { writer_seq, ..added }))
+    Ok((row, lifetime, TopicRowExtensions { writer_seq, ..added }))
 }
 
 pub(crate) fn topic_created_at(row: &[u8]) -> Result<Timestamp, CodecError> {

@@ -64,7 +64,7 @@ pub(in crate::state) struct Placeholders {
 }
 
 impl Placeholders {
-    /// Keeps only the placeholders that the topic still retains.
+    /// Drops the placeholders for lost messages and idempotency keys that the topic has evicted since.
     fn retained_by(self, topic: &Topic) -> Self {
         let seq = self.seq.filter(|seq| topic.retained.numbers().contains(seq));
         Self { seq, key: self.key.filter(|(number, _)| topic.keys.retained().contains(number)) }
@@ -111,7 +111,7 @@ impl Salvage {
                 self.topics.push((id, rows::decode_topic(value).map_err(undecodable)?.0));
                 self.builder.add_row(key, value)?;
             }
-            Some(RowKey::Member(_)) if MemberRow::decode(value).is_ok_and(|row| self.is_lost(&row.topic)) => {
+            Some(RowKey::Member(_)) if MemberRow::decode(value).is_ok_and(|row| self.is_topic_lost(&row.topic)) => {
                 self.discard(key);
             }
             _ => self.builder.add_row(key, value)?,
@@ -184,7 +184,7 @@ impl Salvage {
         // Have the next checkpoint rewrite the changed topics' rows, and delete the leftover messages and keys of
         // topics that no longer exist.
         for id in changed.into_iter().chain(self.intact_records.into_keys()) {
-            machine.topics.touch(id);
+            machine.topics.mark_changed(id);
         }
 
         for key in &self.discarded_rows {
@@ -192,7 +192,7 @@ impl Salvage {
             if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
                 // The lost topic's name is uncertain, so assume that a topic of any name may have been deleted with
                 // messages up to now. No gap then goes unreported.
-                machine.tombstones.forgotten.up_to = machine.position;
+                machine.tombstones.dropped.up_to = machine.position;
             }
         }
         Ok(Machine { placeholders, lost_topics: self.lost_topics, ..machine })
@@ -218,7 +218,7 @@ impl Salvage {
 
     /// Whether the row of a member's topic is lost. All topic rows have been read by now, because they precede the
     /// member rows.
-    fn is_lost(&self, topic: &TopicRef) -> bool {
+    fn is_topic_lost(&self, topic: &TopicRef) -> bool {
         matches!(topic, TopicRef::Existing(id) if self.topics.binary_search_by_key(id, |(id, _)| *id).is_err())
     }
 }
@@ -318,7 +318,7 @@ impl UsedPositions {
         Self(runs.filter_map(|run| Some(*run.first()?..run.last()? + 1)).collect())
     }
 
-    /// The last position before `end` that is not taken.
+    /// The last position before `end` that no intact message has.
     fn unused_position_before(&self, end: Position) -> Position {
         let last = end.get().saturating_sub(1);
         let run = self.0.get(self.0.partition_point(|run| run.end <= last)).filter(|run| run.contains(&last));

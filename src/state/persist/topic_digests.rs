@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use super::digest::{self, DIGEST_CHECKPOINTS_MAX, Digest};
+use super::digest::{self, Digest, RECENT_DIGESTS_MAX};
 use crate::domain::LogIndex;
 use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::topics::topic_map::TopicMap;
 
-/// A marker is dropped after this many changes of topics, which limits the saved digests to about 35 MB.
+/// The topic digests that are saved for a comparison of nodes are dropped after this many changes of topics, which
+/// limits them to about 35 MB.
 const TOPIC_CHANGES_PER_MARKER_MAX: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -68,7 +69,7 @@ impl TopicMap {
 
         let next_id = self.next_id();
         let TopicDigests { sum, topic_change_count, markers } = &mut self.digests;
-        if markers.len() == DIGEST_CHECKPOINTS_MAX {
+        if markers.len() == RECENT_DIGESTS_MAX {
             markers.pop_front();
         }
         markers.push_back(DigestMarker {
@@ -80,8 +81,8 @@ impl TopicMap {
         *sum
     }
 
-    /// The digests that up to `limit` topics with ids above `after` had at `entry`. Returns `None` if no marker is kept
-    /// for that entry.
+    /// The digests that up to `limit` topics with ids above `after` had at `entry`. Returns `None` if the digests as of
+    /// that entry are not kept.
     pub(super) fn digests_at(&self, entry: LogIndex, after: TopicId, limit: usize) -> Option<Vec<(TopicId, Digest)>> {
         let markers = &self.digests.markers;
         let (index, marker) = markers.iter().enumerate().rfind(|(_, marker)| marker.entry == entry)?;
@@ -111,13 +112,14 @@ mod tests {
     use crate::domain::topic_settings::TopicSettings;
     use crate::domain::{Timestamp, TopicName};
     use crate::state::DedupWindow;
-    use crate::state::topics::tombstones::LastOffsets;
+    use crate::state::topics::tombstones::DeletedTopicPositions;
 
     #[test]
     fn a_marker_is_forgotten_after_many_changes() {
         let (mut topics, entry) = (TopicMap::new(TopicId::new(1)), LogIndex::new(7));
-        let id =
-            topics.create(TopicName::hub(), TopicSettings::default(), Timestamp::default(), LastOffsets::default()).id;
+        let id = topics
+            .create(TopicName::hub(), TopicSettings::default(), Timestamp::default(), DeletedTopicPositions::default())
+            .id;
         topics.preserve_digests_at(entry);
         topics.digests.topic_change_count += TOPIC_CHANGES_PER_MARKER_MAX - 2;
         for is_kept in [true, false] {

@@ -3,13 +3,13 @@
 use super::checkpoint;
 use super::digest::Digest;
 use super::restore::{Inconsistency, check};
-use super::rows::{MetaRow, TopicAdditions, TopicLifetime, TopicRow};
+use super::rows::{MetaRow, TopicLifetime, TopicRow, TopicRowExtensions};
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Expiry, Message};
 use crate::state::log::encoding::Format9Settings;
 use crate::state::topics::expiry::ExpiryCheck;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
-use crate::state::topics::retained::Retained;
+use crate::state::topics::retained::RetainedMessages;
 use crate::state::topics::settings_cache::SettingsCache;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 use crate::state::topics::topic_map::TopicMap;
@@ -60,7 +60,7 @@ impl TopicsBuilder {
         id: TopicId,
         row: TopicRow,
         lifetime: TopicLifetime,
-        added: TopicAdditions,
+        added: TopicRowExtensions,
         digest: Digest,
     ) -> Result<(), Inconsistency> {
         check(id >= self.first_unrestored_id, Inconsistency::Topic(id))?;
@@ -74,7 +74,7 @@ impl TopicsBuilder {
             expiry: lifetime.expiry,
             end,
         });
-        let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_offsets);
+        let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_positions);
 
         if lifetime.expiry != Expiry::Never {
             topic.update_rare_fields(|rare| rare.expiry_set_at = lifetime.expiry_set_at);
@@ -86,9 +86,9 @@ impl TopicsBuilder {
         topic.row_digest = digest;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
-        topic.retained = Retained::starting_at(row.first_seq.get());
+        topic.retained = RetainedMessages::starting_at(row.first_seq.get());
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
-        topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
+        topic.keys.evicted_early_up_to = added.keys_evicted_early_up_to;
         topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
 
         // The restore overwrites the previous state's topics in the order of their ids. Remove those that the

@@ -41,11 +41,11 @@ impl Machine {
     /// user.
     pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending_joins: usize) -> Option<MemberLimit> {
         let topic = self.presence_topic(name).unwrap_or_else(|| TopicRef::missing(name, None));
-        self.find_slot(&topic, name, user, pending_joins).err()
+        self.find_member_slot(&topic, name, user, pending_joins).err()
     }
 
     /// Finds a slot for a user who is not yet a member of this topic.
-    pub(super) fn find_slot(
+    pub(super) fn find_member_slot(
         &self,
         topic: &TopicRef,
         name: &TopicName,
@@ -53,7 +53,7 @@ impl Machine {
         pending_joins: usize,
     ) -> Result<MemberSlot, MemberLimit> {
         let Presence { rosters, users, missing_topic_members, subscribers, .. } = &self.presence;
-        let usage = self.usage();
+        let usage = self.limit_usage();
         let limits = self.limits;
 
         let newest_slot = |holders: &RowsByHolder, holder: Option<&str>| {

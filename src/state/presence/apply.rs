@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::admission::MemberSlot;
-use super::{Changes, MemberLimit, Presence, PresenceEntry, TopicRef};
+use super::{MemberLimit, Presence, PresenceChanges, PresenceEntry, TopicRef};
 use crate::domain::{Headers, NewMessage, NodeId, TopicName, UserId};
 use crate::state::log::{Event, Outcome, Reply};
 use crate::state::{DedupWindow, Machine, TopicId};
@@ -19,7 +19,7 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let mut changes = Changes::default();
+        let mut changes = PresenceChanges::default();
         let mut skipped = 0;
         for presence_entry in joined {
             let Some(topic) = self.presence_topic(&presence_entry.topic) else { continue };
@@ -35,8 +35,8 @@ impl Machine {
             }
         }
 
-        self.record_hub_members(&mut changes, window, events);
-        self.emit_presence(changes, window, events);
+        self.publish_hub_subscription_changes(&mut changes, window, events);
+        self.emit_presence_events(changes, window, events);
         Ok(Reply::PresenceUpdated { passed_over: skipped })
     }
 
@@ -46,14 +46,14 @@ impl Machine {
         topic: TopicRef,
         entry: PresenceEntry,
         node: NodeId,
-        changes: &mut Changes,
+        changes: &mut PresenceChanges,
     ) -> Result<(), MemberLimit> {
         if let Some(row_id) = self.presence.rosters.row_id(&topic, &entry.user) {
             self.presence.update(row_id, node, entry, changes);
             return Ok(());
         }
 
-        let slot = self.find_slot(&topic, &entry.topic, &entry.user, 0)?;
+        let slot = self.find_member_slot(&topic, &entry.topic, &entry.user, 0)?;
         self.presence.add_member(topic, entry, node, self.time, changes);
 
         // At a member limit, the new member replaces another. Evict after adding, so that a user who replaces their own
@@ -71,15 +71,15 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let mut changes = Changes::default();
+        let mut changes = PresenceChanges::default();
         for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
             self.presence.leave(row_id, node, &mut changes);
         }
         self.presence.request_full_report();
 
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
-        self.record_hub_members(&mut changes, window, events);
-        self.emit_presence(changes, window, events);
+        self.publish_hub_subscription_changes(&mut changes, window, events);
+        self.emit_presence_events(changes, window, events);
         Ok(Reply::PresenceCleared { members })
     }
 
@@ -90,17 +90,22 @@ impl Machine {
     }
 
     pub(super) fn remove_members(&mut self, topic: &TopicRef, window: DedupWindow, events: &mut Vec<Event>) {
-        let mut changes = Changes::default();
+        let mut changes = PresenceChanges::default();
         for row_id in self.presence.rosters.row_ids(topic) {
             self.presence.remove(row_id, &mut changes);
         }
-        self.emit_presence(changes, window, events);
+        self.emit_presence_events(changes, window, events);
     }
 
     /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are ordinary updates, which a
     /// resuming client must not miss. They go to the hub's topic for subscriptions if it exists, and otherwise to the
     /// hub's main topic.
-    fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
+    fn publish_hub_subscription_changes(
+        &mut self,
+        changes: &mut PresenceChanges,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
         let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
 
@@ -122,7 +127,12 @@ impl Machine {
         });
     }
 
-    pub(super) fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
+    pub(super) fn emit_presence_events(
+        &mut self,
+        changes: PresenceChanges,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) {
         self.log_presence(&changes.log, window, events);
 
         let position = self.position;

@@ -1,7 +1,7 @@
 //! The log of joins and leaves: messages in an ordinary topic, appended by the entry that changes the members.
 //!
-//! In one log, the joins and leaves of a user and topic alternate, and begin with a join. So members are logged as
-//! having left when their topic stops using a log, and as having joined when it begins to.
+//! Within one log topic, the joins and leaves of a user and topic alternate, and begin with a join. So members are
+//! logged as having left when their topic stops using a log, and as having joined when it begins to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::log::MemberEvent;
-use super::{Changes, Presence, PresenceEntry};
+use super::{Presence, PresenceChanges, PresenceEntry};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{NodeId, TopicName};
 use crate::state::log::codec::{self, CodecError};
@@ -82,7 +82,7 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let mut changes = Changes::default();
+        let mut changes = PresenceChanges::default();
         let mut skipped = 0;
         for entry in joined {
             let name = &entry.topic;
@@ -98,7 +98,7 @@ impl Machine {
             }
         }
 
-        self.emit_presence(changes, window, events);
+        self.emit_presence_events(changes, window, events);
         Ok(Reply::PresenceUpdated { passed_over: skipped })
     }
 

@@ -7,7 +7,7 @@
 
 mod admission;
 mod apply;
-mod large_rooms;
+mod large_rosters;
 mod log;
 mod missing;
 mod queries;
@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::admission::MemberLimit;
 use self::admission::subscriber_of;
-pub(crate) use self::large_rooms::EncodedList;
-use self::large_rooms::LargeRosters;
+pub(crate) use self::large_rosters::EncodedList;
+use self::large_rosters::LargeRosters;
 pub(super) use self::log::UnloggedPresenceChanges;
 use self::log::{MemberChange, MemberEvent};
 pub(super) use self::missing::TopicRef;
@@ -132,7 +132,7 @@ pub(super) struct Presence {
 
 /// The presence changes that one command has made, collected to be emitted as events afterwards.
 #[derive(Debug, Default)]
-struct Changes {
+struct PresenceChanges {
     topics: BTreeMap<TopicRef, RosterChange>,
     /// Users who joined a topic while they were a member of none.
     came_online: BTreeSet<UserId>,
@@ -198,7 +198,7 @@ impl Presence {
         entry: PresenceEntry,
         node: NodeId,
         now: Timestamp,
-        changes: &mut Changes,
+        changes: &mut PresenceChanges,
     ) {
         let PresenceEntry { topic: name, user, data } = entry;
         let online_since = self.online_since(&user).unwrap_or_else(|| {
@@ -214,7 +214,7 @@ impl Presence {
     }
 
     /// Records that a member reads through a node, with this data.
-    fn update(&mut self, row_id: u64, node: NodeId, entry: PresenceEntry, changes: &mut Changes) {
+    fn update(&mut self, row_id: u64, node: NodeId, entry: PresenceEntry, changes: &mut PresenceChanges) {
         let PresenceEntry { topic, data, .. } = entry;
         let Some(row) = self.rows.get(row_id) else { return };
         if row.data == data && row.nodes.as_slice().contains(&node) {
@@ -239,7 +239,7 @@ impl Presence {
     }
 
     /// Records that a user no longer reads a topic through a node.
-    fn leave(&mut self, row_id: u64, node: NodeId, changes: &mut Changes) {
+    fn leave(&mut self, row_id: u64, node: NodeId, changes: &mut PresenceChanges) {
         let Some(row) = self.rows.get(row_id) else { return };
         let nodes = row.nodes.as_slice();
         if !nodes.contains(&node) {
@@ -291,7 +291,7 @@ impl Presence {
     }
 
     /// Removes a member, through whichever nodes they read.
-    fn remove(&mut self, row_id: u64, changes: &mut Changes) {
+    fn remove(&mut self, row_id: u64, changes: &mut PresenceChanges) {
         let Some(row) = self.rows.remove(row_id) else { return };
         self.remove_from_topic(row_id, &row.topic, &row.user);
         self.users.remove(row.user.as_str(), row_id);

@@ -1,9 +1,9 @@
 //! The latest presence events, for clients that resume or poll. They are not replicated, and never affect the result of
 //! a command.
 //!
-//! A client can claim to have any version. So an event becomes *private* when it is old, or when its topic is deleted.
-//! A private event is never sent. It is kept to tell the clients that have missed it, and need the current list, from
-//! those that haven't.
+//! A client can claim to have any version. To keep it from reading who was present in the past, an event is withheld
+//! once it is old or its topic is deleted. A withheld event stays in the buffer, because it shows which clients have
+//! missed a change and need the current member list.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use super::Presence;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::{Event, Machine};
 
-/// The events name at most this many users, which takes 4 MiB if all have the largest data.
+/// The buffered presence events mention at most this many users in total. That takes 4 MiB if all users have presence
+/// data of the maximum size.
 const BUFFERED_USERS_MAX: usize = 4_096;
 
 /// Presence events older than this are not replayed to resuming clients. It is long enough for a client to reconnect

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::TopicRef;
 use crate::domain::{Offset, SortedSet, UserId};
 
-/// The row ids by topic and user. One set for all topics, since most have a single member.
+/// The row ids by topic and user. All topics share one set, since most have a single member.
 #[derive(Debug, Default)]
 pub(super) struct Rosters(SortedSet<(TopicRef, UserId, u64)>);
 

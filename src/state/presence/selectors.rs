@@ -7,11 +7,11 @@ use crate::domain::{SortedSet, UserId};
 use crate::state::Machine;
 
 /// A selector, the member that represents the subscription, and its row id.
-type Entry = (Box<str>, UserId, u64);
+type SelectorIndexEntry = (Box<str>, UserId, u64);
 
 /// An index of the members of the hub's topic.
 #[derive(Debug, Default)]
-pub(super) struct Selectors(SortedSet<Entry>);
+pub(super) struct Selectors(SortedSet<SelectorIndexEntry>);
 
 /// The indexed part of the member data that `mercure::ActiveSubscription` writes.
 #[derive(Deserialize)]
@@ -52,7 +52,7 @@ impl Machine {
     }
 }
 
-fn index_entry(row_id: u64, row: &MemberRow) -> Option<Entry> {
+fn index_entry(row_id: u64, row: &MemberRow) -> Option<SelectorIndexEntry> {
     let Subscription { selector } = serde_json::from_str(row.data.as_ref()?.as_str()).ok()?;
     Some((selector, row.user.clone(), row_id))
 }

@@ -13,8 +13,8 @@ const WORK_UNITS_PER_SCANNED_PAGE: usize = 8;
 /// Collects, in steps, the names of the topics and tombstones that have a message or a gap after a cursor.
 ///
 /// Every name that qualifies at the first step is found, unless its tombstone is
-/// [dropped](crate::state::topics::forgotten) before the last step. A topic that is deleted between two steps may be
-/// reported twice.
+/// [dropped](crate::state::topics::dropped_tombstones) before the last step. A topic that is deleted between two steps
+/// may be reported twice.
 #[derive(Debug)]
 pub(super) struct ActiveTopicScan {
     cursor: Position,
@@ -66,7 +66,7 @@ impl ActiveTopicScan {
         // Tombstones are scanned in the same step as the last page. A topic that was deleted during the scan is now
         // either a tombstone or, if it was recreated, at the end of the table, so it can't be missed.
         let newest_first = machine.tombstones.rows.values().rev();
-        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.caught_up_position()) {
+        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.positions.caught_up_position()) {
             self.names.push(tombstone.name.clone());
             work += 1;
         }

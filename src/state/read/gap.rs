@@ -1,8 +1,8 @@
 //! Gaps: messages that a client has missed and can't read any more.
 
-use super::history::before;
+use super::history::cursor_before;
 use crate::domain::{LogIndex, Position, Timestamp, TopicName};
-use crate::state::topics::tombstones::LastOffsets;
+use crate::state::topics::tombstones::DeletedTopicPositions;
 use crate::state::topics::topic::Topic;
 use crate::state::{Machine, TOMBSTONES_MAX};
 
@@ -50,7 +50,7 @@ impl Machine {
             return Self::gap_in(topic, cursor);
         }
         // The topic was deleted or never existed. Without a tombstone, only an upper bound for its positions is known.
-        self.tombstones.last_offsets(name).gap(cursor).non_empty()
+        self.tombstones.last_positions(name).gap(cursor).non_empty()
     }
 
     /// Whether a topic was deleted since [`Self::deletion_count`] returned `count`, and was not created again.
@@ -77,8 +77,8 @@ impl Machine {
         cursor: Position,
         baseline: LossCounters,
     ) -> Option<Missed> {
-        let LastOffsets { last_position, deleted_at } = self.deleted_offsets(name, topic);
-        let may_be_new = match deleted_at {
+        let DeletedTopicPositions { last_position, deletion_position } = self.deleted_topic_positions(name, topic);
+        let may_be_new = match deletion_position {
             Some(at) => at >= baseline.position && self.tombstones.rows.next() > baseline.deletions,
             None => self.may_have_dropped_tombstones_since(baseline),
         };
@@ -88,8 +88,8 @@ impl Machine {
 
         // A snapshot doesn't record when messages were evicted, so after a restore any eviction may be new.
         let topic = topic?;
-        let may_have_evicted =
-            topic.eviction_count_at_last_eviction > baseline.evictions || self.restored > baseline.applied;
+        let may_have_evicted = topic.eviction_count_at_last_eviction > baseline.evictions
+            || self.restored_checkpoint_index > baseline.applied;
         let up_to = topic.evicted.position;
         if may_have_evicted && cursor < up_to { Some(Missed::Evicted { up_to }) } else { None }
     }
@@ -101,13 +101,17 @@ impl Machine {
     }
 
     /// The last positions of the deleted topics with this name. `topic` is the current topic of that name, if any.
-    pub(in crate::state) fn deleted_offsets(&self, name: &TopicName, topic: Option<&Topic>) -> LastOffsets {
-        topic.map_or_else(|| self.tombstones.last_offsets(name), Topic::predecessor_offsets)
+    pub(in crate::state) fn deleted_topic_positions(
+        &self,
+        name: &TopicName,
+        topic: Option<&Topic>,
+    ) -> DeletedTopicPositions {
+        topic.map_or_else(|| self.tombstones.last_positions(name), Topic::predecessor_positions)
     }
 
     /// Why a topic's message at this position can no longer be read, or `None` if it is still retained.
     pub(crate) fn loss_reason(&self, name: &TopicName, position: Position) -> Option<Missed> {
-        self.gap(name, before(position))?.missed
+        self.gap(name, cursor_before(position))?.missed
     }
 
     /// Whether an evicted message that was published at `created_at` was evicted to make room for newer messages.
@@ -117,15 +121,15 @@ impl Machine {
     }
 
     /// The name of a topic or of a tombstone, borrowed from the state.
-    pub(crate) fn known_name(&self, name: &TopicName) -> Option<&TopicName> {
+    pub(crate) fn topic_or_tombstone_name(&self, name: &TopicName) -> Option<&TopicName> {
         self.topics.get(name).map(|topic| &topic.name).or_else(|| Some(&self.tombstones.get(name)?.name))
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
         // Start with what the client has missed in deleted topics of the same name.
-        let Gap { deleted, missed } = topic.predecessor_offsets().gap(cursor);
+        let Gap { deleted, missed } = topic.predecessor_positions().gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
-        let deleted = deleted && topic.predecessor_offsets().deleted_at.is_some();
+        let deleted = deleted && topic.predecessor_positions().deletion_position.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.non_empty()
@@ -145,12 +149,15 @@ impl Gap {
     }
 }
 
-impl LastOffsets {
+impl DeletedTopicPositions {
     /// What a client at `cursor` has missed of the deleted topics. A cursor exactly at the deletion may date from
     /// before it, so that client is notified too.
     fn gap(self, cursor: Position) -> Gap {
-        let Self { last_position, deleted_at } = self;
+        let Self { last_position, deletion_position } = self;
         let missed = (cursor < last_position).then_some(Missed::Deleted { up_to: last_position });
-        Gap { deleted: missed.is_some() || deleted_at.is_some_and(|deleted_at| cursor <= deleted_at), missed }
+        Gap {
+            deleted: missed.is_some() || deletion_position.is_some_and(|deletion_position| cursor <= deletion_position),
+            missed,
+        }
     }
 }

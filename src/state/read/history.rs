@@ -88,7 +88,7 @@ impl Machine {
     pub fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
         let find = |MessageRef { topic, position }: &MessageRef| {
             let topic = self.topics.get(topic)?;
-            let meta = topic.retained.get(topic.seq_after(before(*position)))?;
+            let meta = topic.retained.get(topic.seq_after(cursor_before(*position)))?;
             (meta.position == *position).then_some((topic, meta))
         };
         self.page(refs.iter().filter_map(find), limit)
@@ -101,7 +101,7 @@ impl Machine {
         if topic.evicted.position == position {
             return Some(topic.evicted.created_at);
         }
-        let meta = topic.retained.get(topic.seq_after(before(position)))?;
+        let meta = topic.retained.get(topic.seq_after(cursor_before(position)))?;
         (meta.position == position).then_some(meta.created_at)
     }
 
@@ -133,6 +133,6 @@ impl Machine {
 }
 
 /// The position to read after, to get the message at this position next.
-pub(in crate::state) fn before(position: Position) -> Position {
+pub(in crate::state) fn cursor_before(position: Position) -> Position {
     Position::new(position.get().saturating_sub(1))
 }

@@ -3,7 +3,7 @@
 mod activity;
 pub(super) mod gap;
 pub(super) mod history;
+pub(super) mod history_scan;
 pub(super) mod search;
-pub(super) mod survey;
 pub(super) mod timeline;
 pub(super) mod unread;

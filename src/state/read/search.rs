@@ -56,7 +56,7 @@ impl Search {
         self.is_done
     }
 
-    /// Visits the next names. Returns the work done, measured in names examined.
+    /// Passes the next matching topic names to `visit`. Returns the work done, measured in names examined.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
         let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::NAMES_PER_STEP, visit) };
         let budget = activity.expected_work(machine, self.patterns.len());

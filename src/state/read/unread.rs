@@ -6,7 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use crate::domain::{Position, TopicName};
 use crate::state::{Machine, MessageRef};
 
-/// The maximum number of messages that one call of [`UnreadMessages::locate`] returns.
+/// The maximum number of messages that one call of [`UnreadMessages::take_next_batch`] returns.
 const MESSAGES_PER_LOOKUP_MAX: usize = 256;
 
 /// The next unread message of each topic, at 16 bytes per topic. The set can be [truncated](Self::keep_earliest_topics)
@@ -29,7 +29,7 @@ pub(crate) struct DeferredTopics {
 impl UnreadMessages {
     /// Removes and returns the next messages up to `up_to`, in order. A topic's next message is included even if it is
     /// no longer retained, but its other lost messages are not.
-    pub(crate) fn locate(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
+    pub(crate) fn take_next_batch(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
         let mut located = VecDeque::new();
         while located.len() < MESSAGES_PER_LOOKUP_MAX
             && let Some(Reverse((position, name))) = self.next.pop()

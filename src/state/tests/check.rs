@@ -12,17 +12,17 @@ use super::{entry_at, name};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Headers, JsonText, NewMessage};
 use crate::state::log::Command;
-use crate::state::{Contents, Inconsistency, Machine, RestoreError};
+use crate::state::{CheckpointSummary, Inconsistency, Machine, RestoreError};
 
-fn check(rows: &Rows) -> Result<Contents, RestoreError<Infallible>> {
+fn check(rows: &Rows) -> Result<CheckpointSummary, RestoreError<Infallible>> {
     let read = || rows.iter().map(|(key, value)| Ok((key.clone(), value.clone())));
-    Machine::check(read(), || Ok(read()))
+    Machine::validate_rows(read(), || Ok(read()))
 }
 
 fn assert_agree_after(rows: &Rows, change: impl FnOnce(&mut Rows)) {
     let mut rows = rows.clone();
     change(&mut rows);
-    let restored = restore(rows.clone()).map(|machine| Contents {
+    let restored = restore(rows.clone()).map(|machine| CheckpointSummary {
         applied: machine.applied(),
         position: machine.position(),
         time: machine.time(),

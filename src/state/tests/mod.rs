@@ -31,11 +31,11 @@ fn entry_at(millis: u64, commands: Vec<Command>) -> Entry {
 }
 
 /// What a stream finds that opens now.
-fn survey(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
-    survey_up_to(machine, selection, wanted, machine.position())
+fn scan_history(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
+    scan_history_up_to(machine, selection, wanted, machine.position())
 }
 
-fn survey_up_to(
+fn scan_history_up_to(
     machine: &Machine,
     selection: &Selection,
     wanted: WantedMessages,
@@ -46,5 +46,5 @@ fn survey_up_to(
 
 /// All that the stream then reads from history.
 fn locate_all(machine: &Machine, mut unread: UnreadMessages, up_to: Position) -> VecDeque<MessageRef> {
-    iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty()).flatten().collect()
+    iter::repeat_with(|| unread.take_next_batch(machine, up_to)).take_while(|refs| !refs.is_empty()).flatten().collect()
 }

@@ -1,4 +1,5 @@
-//! What a member costs, the indexes of members, and who gives way at the limit of the hub. The scripts have the other limits.
+//! What a member costs, the indexes of members, and who gives way at the limit of the hub. The scripts have the other
+//! limits.
 
 use super::replica::Replica;
 use super::{entry_at, name};
@@ -75,7 +76,7 @@ fn the_subscriber_with_the_most_gives_way_and_subscriptions_take_no_places_of_me
     replica.apply(&entry_at(0, vec![join(1, [entry(name("room"), "ada")]), subscribe(&["b/0", "b/1", "c/0", "d/0"])]));
     let listed = replica.machine.roster(&TopicName::hub(), None, usize::MAX).expect("it has presence").members;
     assert_eq!(Vec::from_iter(listed.iter().map(|member| member.user.as_str())), ["a/0", "b/0", "c/0"]);
-    assert_eq!(replica.machine.usage(), Limits { members: 1, tickets: 0, revocations: 0, subscriptions: 3 });
+    assert_eq!(replica.machine.limit_usage(), Limits { members: 1, tickets: 0, revocations: 0, subscriptions: 3 });
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn before_their_format_the_limits_refuse_as_those_of_older_releases() {
     machine.limits = Limits { members: 3, ..Limits::default() };
     let joined = ["a", "b"].map(|room| entry(name(room), "eve")).into();
     apply(&mut machine, [create(TopicName::hub()), create(name("room"))]);
-    apply(&mut machine, [Command::JoinMissing { node: NodeId::new(1), joined }]);
+    apply(&mut machine, [Command::JoinMissingTopics { node: NodeId::new(1), joined }]);
     assert!(!machine.needs_fair_eviction());
     apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
     assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));

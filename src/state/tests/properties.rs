@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, indexes, restore};
-use super::{entry_at, locate_all, survey_up_to};
+use super::{entry_at, locate_all, scan_history_up_to};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
     EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId,
@@ -88,7 +88,7 @@ fn command() -> impl Strategy<Value = Command> {
             Command::PublishItems(lines.into_iter().map(|(topic, message, create)| BatchItem { topic, message, create }).collect())
         }),
         2 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()), 1..6_u64).prop_map(
-            |(topic, messages, create, first)| Command::PublishNumbered { topic, messages, create, first: WriterSeq::new(first) }
+            |(topic, messages, create, first)| Command::PublishWithWriterSeq { topic, messages, create, first: WriterSeq::new(first) }
         ),
         1 => Just(Command::AllotNode),
         1 => Just(Command::Tick),
@@ -108,7 +108,7 @@ fn command() -> impl Strategy<Value = Command> {
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
             .prop_map(|(node, joined, left)| Command::UpdatePresence { node, joined, left }),
         2 => (node(), prop::collection::vec(presence_entry(), 0..4))
-            .prop_map(|(node, joined)| Command::JoinMissing { node, joined }),
+            .prop_map(|(node, joined)| Command::JoinMissingTopics { node, joined }),
         1 => node().prop_map(|node| Command::ClearPresence { node }),
         1 => (1..5_u64, 1..3_u64, 1..3_u64).prop_map(|(members, tickets, revocations)| {
             Command::SetLimits(Limits { members, tickets, revocations, ..Limits::default() })
@@ -329,7 +329,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize, r
                 Some(Missed::Evicted { up_to }) => assert_eq!(lost.next_back().map(|lost| lost.position), Some(up_to)),
                 Some(Missed::Deleted { up_to }) => assert!(lost.any(|lost| lost.position == up_to)),
             }
-            let deleted = model.deleted.get(&name).is_some_and(|deleted_at| cursor <= *deleted_at);
+            let deleted = model.deleted.get(&name).is_some_and(|deletion_position| cursor <= *deletion_position);
             assert_eq!(gap.deleted, deleted, "a deletion is reported, whether or not there is a new topic");
         }
         retained.extend(kept);
@@ -347,18 +347,19 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
     let (cursor, up_to) = (one.min(other), one.max(other));
     let selected: Vec<_> = retained.iter().filter(|message| selection.contains(&message.topic)).collect();
     let check_messages = |wanted, is_wanted: &dyn Fn(&Message) -> bool| {
-        let found = survey_up_to(machine, selection, wanted, up_to);
+        let found = scan_history_up_to(machine, selection, wanted, up_to);
         let page = machine.read_refs(&locate_all(machine, found.unread, up_to), NO_LIMIT);
         let read: Vec<_> = page.slots.iter().map(|source| replica.fetch(source)).collect();
         let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
         assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
         assert!(read.iter().all(|message| message.position > found.start_after), "a stream starts before its messages");
-        let (mut window, mut positions) = (survey_up_to(machine, selection, wanted, up_to), Vec::new());
+        let (mut window, mut positions) = (scan_history_up_to(machine, selection, wanted, up_to), Vec::new());
         loop {
             window.unread.keep_earliest_topics(1);
-            positions.extend(window.unread.locate(machine, up_to).iter().map(|message| message.position));
+            positions.extend(window.unread.take_next_batch(machine, up_to).iter().map(|message| message.position));
             let Some(rest) = window.unread.left_out() else { break };
-            window = survey_up_to(machine, selection, WantedMessages::Rest(rest.after, window.scan_context), up_to);
+            window =
+                scan_history_up_to(machine, selection, WantedMessages::Rest(rest.after, window.scan_context), up_to);
             assert_eq!(std::mem::take(&mut window.gaps).into_vec(), [], "nothing was lost since the first window");
         }
         assert!(read.iter().map(|message| message.position).eq(positions), "{wanted:?}, one topic at a time");

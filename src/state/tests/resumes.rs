@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::replica::Replica;
-use super::{entry_at, locate_all, name, survey};
+use super::{entry_at, locate_all, name, scan_history};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{Expiry, Headers, JsonText, NewMessage, Pattern, Position, RetentionChange, Selection, TopicName};
 use crate::state::log::Command;
@@ -16,8 +16,8 @@ use crate::state::{
 /// Several steps of a search.
 const TOPICS: usize = 5 * Search::NAMES_PER_STEP / 2;
 
-/// Each round changes the next names in their order, few enough to be found by their activity. So whichever name a search
-/// changes over at is among them once.
+/// Each round changes the next names in their order, few enough to be found by their activity. So whichever name a
+/// search changes over at is among them once.
 const NEIGHBOURS: usize = 128;
 
 /// The last level of a name, by which its policy is chosen.
@@ -51,12 +51,13 @@ impl Model {
         }
     }
 
-    /// A survey finds each message that can be read, once, and the gaps that a stream of each single name would get.
+    /// A history scan finds each message that can be read, once, and the gaps that a stream of each single name would
+    /// get.
     fn check(&self, pattern: &str, cursor: u64) {
         let (machine, what) = (&self.replica.machine, format!("{pattern} after {cursor}"));
         let (selection, after) = (Selection::pattern(Pattern::parse(pattern).expect(pattern)), Position::new(cursor));
         let HistoryScanResult { unread, gaps, has_unnamed_gap, .. } =
-            survey(machine, &selection, WantedMessages::After(after));
+            scan_history(machine, &selection, WantedMessages::After(after));
 
         let later = (1..).zip(&self.published).skip(usize::try_from(cursor).expect("small"));
         let later =
@@ -67,7 +68,7 @@ impl Model {
 
         let deleted = self.deletions.iter().filter(|(at, topic)| *at >= after && selection.contains(topic));
         let touched: BTreeSet<_> = lost.iter().map(|one| &one.topic).chain(deleted.map(|(_, topic)| topic)).collect();
-        let (gaps, known) = (gaps.into_vec(), |topic: &&TopicName| machine.known_name(topic).is_some());
+        let (gaps, known) = (gaps.into_vec(), |topic: &&TopicName| machine.topic_or_tombstone_name(topic).is_some());
         let by_name: BTreeMap<_, _> = gaps.iter().cloned().collect();
         assert_eq!(by_name.len(), gaps.len(), "{what}: a gap is there twice");
         for topic in touched.into_iter().filter(known) {
@@ -154,7 +155,7 @@ fn a_resume_among_many_topics_finds_each_message_or_reports_its_loss() {
     model.replica.restart();
     for kind in KINDS {
         let pattern = format!("t:*:{kind}");
-        let is_forgotten = |topic: &TopicName| model.replica.machine.known_name(topic).is_none();
+        let is_forgotten = |topic: &TopicName| model.replica.machine.topic_or_tombstone_name(topic).is_none();
         let last = model.published.iter().rposition(|topic| topic.as_str().ends_with(kind) && is_forgotten(topic));
         // The newest cursor that has missed a message of a forgotten topic.
         model.check(&pattern, last.expect("some are forgotten") as u64);

@@ -7,14 +7,14 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::replica::{Replica, restore, restore_over};
-use super::{entry_at, locate_all, name, survey, survey_up_to};
+use super::{entry_at, locate_all, name, scan_history, scan_history_up_to};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, RetentionChange, Selection, Timestamp,
     TopicName,
 };
 use crate::state::log::Command;
-use crate::state::topics::forgotten::DroppedTombstones;
+use crate::state::topics::dropped_tombstones::DroppedTombstones;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::{
     DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, Search, TOMBSTONES_MAX, WantedMessages,
@@ -77,14 +77,14 @@ fn a_search_looks_at_what_it_is_about_and_takes_short_steps() {
 }
 
 #[test]
-fn a_survey_misses_nothing_that_is_deleted_between_its_steps() {
+fn a_history_scan_misses_nothing_that_is_deleted_between_its_steps() {
     let (mut machine, topics) = (Machine::new(), || (0..5_000).map(|number| format!("t:{number}")));
     apply(&mut machine, 0, topics().map(|topic| publish(&topic, None)));
     let up_to = machine.position();
-    let mut survey = HistoryScan::new(Arc::new(matching("t:*")), WantedMessages::After(Position::ZERO), up_to);
+    let mut scan = HistoryScan::new(Arc::new(matching("t:*")), WantedMessages::After(Position::ZERO), up_to);
     let mut exists = true;
     let HistoryScanResult { gaps, unread, .. } = loop {
-        if let ControlFlow::Break(found) = survey.step(&machine) {
+        if let ControlFlow::Break(found) = scan.step(&machine) {
             break found;
         }
         let toggle =
@@ -125,11 +125,11 @@ fn a_resume_by_pattern_costs_what_it_has_missed_and_finds_it_whatever_happens_be
         if round == 4 {
             machine = restarted(machine);
         }
-        let mut survey =
+        let mut scan =
             HistoryScan::new(Arc::new(matching("t:*")), WantedMessages::After(cursor), Position::new(u64::MAX));
         let mut work = 0;
         let HistoryScanResult { gaps, unread, .. } = loop {
-            match survey.step(&machine) {
+            match scan.step(&machine) {
                 ControlFlow::Break(found) => break found,
                 ControlFlow::Continue(step) => work += step,
             }
@@ -160,10 +160,10 @@ fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
     let check = |machine: &Machine| {
         for messages in [0, 1, 30] {
             let since = WantedMessages::Since(Timestamp::from_millis(10_000 - messages));
-            let mut survey = HistoryScan::new(Arc::new(matching("t:*")), since, machine.position());
+            let mut scan = HistoryScan::new(Arc::new(matching("t:*")), since, machine.position());
             let mut work = 0;
             let found = loop {
-                match survey.step(machine) {
+                match scan.step(machine) {
                     ControlFlow::Break(found) => break found,
                     ControlFlow::Continue(step) => work += step,
                 }
@@ -178,7 +178,7 @@ fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
 }
 
 #[test]
-fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first() {
+fn the_history_scan_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first() {
     let keep = |topic: &str, messages| {
         let retention = RetentionChange { max_messages: Some(messages), max_bytes: None, max_age_seconds: None };
         Command::ChangeTopic { name: name(topic), change: SettingsChange { retention, ..SettingsChange::default() } }
@@ -189,7 +189,7 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
         let topics = ["first", "trimmed", "gone", "emptied", "shortened", "deleted", "recreated", "twice"];
         apply(&mut machine, 0, topics.iter().flat_map(|topic| [publish(topic, None), publish(topic, None)]));
         apply(&mut machine, 0, [keep("trimmed", 1), delete("gone"), delete("twice"), publish("twice", None)]);
-        let (up_to, mut first) = (machine.position(), survey(&machine, &matching("*"), wanted));
+        let (up_to, mut first) = (machine.position(), scan_history(&machine, &matching("*"), wanted));
         first.unread.keep_earliest_topics(1);
         let rest = WantedMessages::Rest(first.unread.left_out().expect("the others").after, first.scan_context);
         let evictions = [keep("emptied", 0), keep("shortened", 1), keep("twice", 0)];
@@ -199,7 +199,7 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
             machine.skip(LogIndex::new(2));
             machine = restarted(machine);
         }
-        let gaps = survey_up_to(&machine, &matching("*"), rest, up_to).gaps.into_vec();
+        let gaps = scan_history_up_to(&machine, &matching("*"), rest, up_to).gaps.into_vec();
         gaps.iter().map(|(topic, _)| topic.as_str()).collect::<Vec<_>>().join(" ")
     };
     for wanted in [WantedMessages::After(Position::ZERO), WantedMessages::Retained, WantedMessages::Tail(2)] {
@@ -210,17 +210,17 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
 }
 
 #[test]
-fn a_survey_for_the_rest_has_a_gap_for_what_is_deleted_and_forgotten_since_the_first() {
+fn a_history_scan_for_the_rest_has_a_gap_for_what_is_deleted_and_forgotten_since_the_first() {
     let mut machine = Machine::new();
     apply(&mut machine, 0, [Command::Upgrade(FormatVersion::V9), publish("a:1", None), publish("a:2", None)]);
-    let mut first = survey(&machine, &matching("a:*"), WantedMessages::Retained);
+    let mut first = scan_history(&machine, &matching("a:*"), WantedMessages::Retained);
     first.unread.keep_earliest_topics(1);
     apply(&mut machine, 0, [Command::DeleteTopic { name: name("a:2") }]);
     forget_deletions(&mut machine, 0);
     let has_gap = |scan_context| {
-        survey(&machine, &matching("a:*"), WantedMessages::Rest(Position::new(1), scan_context)).has_unnamed_gap
+        scan_history(&machine, &matching("a:*"), WantedMessages::Rest(Position::new(1), scan_context)).has_unnamed_gap
     };
-    let later = survey(&machine, &matching("a:*"), WantedMessages::Retained);
+    let later = scan_history(&machine, &matching("a:*"), WantedMessages::Retained);
     assert_eq!([first.scan_context, later.scan_context].map(has_gap), [true, false]);
 }
 
@@ -239,7 +239,7 @@ fn a_start_by_time_has_a_gap_for_the_deleted_messages_since_then_and_no_others()
     apply(&mut machine, 30, ["a:old", "a:new", "a:again"].map(|topic| Command::DeleteTopic { name: name(topic) }));
     apply(&mut machine, 40, [publish("a:again", None)]);
     let missed = |machine: &Machine, selection: &Selection, millis| {
-        let found = survey(machine, selection, WantedMessages::Since(Timestamp::from_millis(millis)));
+        let found = scan_history(machine, selection, WantedMessages::Since(Timestamp::from_millis(millis)));
         let gaps = found.gaps.into_vec().into_iter().filter(|(_, gap)| gap.missed.is_some());
         let names = gaps.map(|(topic, _)| topic.to_string()).chain(found.has_unnamed_gap.then(|| "?".to_owned()));
         names.collect::<Vec<_>>().join(" ")
@@ -285,7 +285,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         for rest in ["old", "new", "never"] {
             assert_eq!(machine.gap(&name(&of("a", rest)), cursor), None, "{shape}: {rest}");
         }
-        let gaps = |tenant, cursor| survey(&machine, &matching(&of(tenant, "*")), WantedMessages::After(cursor));
+        let gaps = |tenant, cursor| scan_history(&machine, &matching(&of(tenant, "*")), WantedMessages::After(cursor));
         assert!(gaps("a", cursor).gaps.into_vec().is_empty() && !gaps("a", cursor).has_unnamed_gap, "{shape}");
         assert!(gaps("a", Position::ZERO).has_unnamed_gap && gaps("b", cursor).has_unnamed_gap, "{shape}: true losses");
     }
@@ -293,7 +293,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
 
 #[test]
 fn summaries_are_few_and_hide_no_loss() {
-    let (mut forgotten, mut all, mut rng) = (DroppedTombstones::default(), Vec::new(), fastrand::Rng::with_seed(1));
+    let (mut dropped, mut all, mut rng) = (DroppedTombstones::default(), Vec::new(), fastrand::Rng::with_seed(1));
     let long = "x".repeat(249);
     for _ in 0..8 {
         let mut new = Vec::new();
@@ -305,16 +305,16 @@ fn summaries_are_few_and_hide_no_loss() {
             let last = Position::new((all.len() + new.len() + 1) as u64);
             new.extend(TopicName::parse(&levels.collect::<Vec<_>>().join(":")).map(|name| (name, last)));
         }
-        forgotten.add(&new);
+        dropped.add(&new);
         all.extend(new);
-        assert!(forgotten.summaries.len() <= 4_000, "{}", forgotten.summaries.len());
+        assert!(dropped.summaries.len() <= 4_000, "{}", dropped.summaries.len());
     }
     for (name, last) in all.iter().step_by(7) {
-        assert!(forgotten.last_position_for_name(name) >= *last, "{name}");
+        assert!(dropped.last_position_for_name(name) >= *last, "{name}");
         let levels =
             name.levels().map(|level| if level.contains('*') || rng.bool() && !level.is_empty() { "*" } else { level });
         let around = pattern(&levels.collect::<Vec<_>>().join(":"));
-        assert!(forgotten.last_position_for_pattern(&around, &mut 0) >= *last, "{around} for {name}");
+        assert!(dropped.last_position_for_pattern(&around, &mut 0) >= *last, "{around} for {name}");
     }
 }
 
@@ -330,7 +330,7 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
     apply(&mut machine, 0, [command]);
     let machine = restarted(machine);
     assert_eq!((machine.next_maintenance_command(50), machine.next_maintenance_command(49).is_some()), (None, true));
-    let has = |topic, key| machine.has_keys(&name(topic), &[message(Some(key))]);
+    let has = |topic, key| machine.has_idempotency_keys(&name(topic), &[message(Some(key))]);
     assert_eq!([has("quiet", "0"), has("busy", "71"), has("busy", "72")], [true, false, true]);
     let window = |topic| {
         machine.effective_dedup_window(&name(topic), &[message(Some("lost"))], DedupWindow::default(), machine.time())

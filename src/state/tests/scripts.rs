@@ -8,7 +8,7 @@ use std::iter;
 use goldenscript::{Argument, Context};
 
 use super::replica::Replica;
-use super::{locate_all, survey, survey_up_to};
+use super::{locate_all, scan_history, scan_history_up_to};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
     EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position,
@@ -149,7 +149,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "publish-numbered" => {
             let (topic, first) = (args.topic()?, WriterSeq::new(args.text()?.parse()?));
             let messages = args.0.iter().map(message).collect::<Fallible<_>>()?;
-            Command::PublishNumbered { topic, messages, create: Some(DefaultSettings::default()), first }
+            Command::PublishWithWriterSeq { topic, messages, create: Some(DefaultSettings::default()), first }
         }
         "publish-lines" => Command::PublishItems(args.lines()?),
         "feed" => {
@@ -211,7 +211,7 @@ fn update_presence(name: &str, args: &mut Args<'_>) -> Fallible<Command> {
         }
     }
     Ok(if name == "join-missing" {
-        Command::JoinMissing { node, joined }
+        Command::JoinMissingTopics { node, joined }
     } else {
         Command::UpdatePresence { node, joined, left }
     })
@@ -283,24 +283,25 @@ impl Runner {
             "read" => {
                 let after = Position::new(args.option("after")?.unwrap_or(0));
                 let up_to = args.option("up_to")?.map_or(machine.position(), Position::new);
-                let unread = survey_up_to(machine, &args.selection()?, WantedMessages::After(after), up_to).unread;
+                let unread =
+                    scan_history_up_to(machine, &args.selection()?, WantedMessages::After(after), up_to).unread;
                 self.describe_page(&machine.read_refs(&locate_all(machine, unread, up_to), args.page_limit()?))
             }
             "gaps" => {
                 let wanted = WantedMessages::After(Position::new(args.number("after")?));
-                let HistoryScanResult { gaps, has_unnamed_gap, .. } = survey(machine, &args.selection()?, wanted);
+                let HistoryScanResult { gaps, has_unnamed_gap, .. } = scan_history(machine, &args.selection()?, wanted);
                 let gaps = gaps.into_vec().into_iter().map(|(name, gap)| format!("{name}: {}", describe_gap(gap)));
                 lines(gaps.chain(has_unnamed_gap.then(|| "perhaps others, deleted long ago".into())))
             }
             "tail" => {
                 let HistoryScanResult { start_after: after, unread, .. } =
-                    survey(machine, &args.selection()?, WantedMessages::Tail(args.number("count")?));
+                    scan_history(machine, &args.selection()?, WantedMessages::Tail(args.number("count")?));
                 let page = machine.read_refs(&locate_all(machine, unread, machine.position()), args.page_limit()?);
                 format!("after {after}\n{}", self.describe_page(&page))
             }
-            "since" => {
-                survey(machine, &args.selection()?, WantedMessages::Since(args.time("ms")?)).start_after.to_string()
-            }
+            "since" => scan_history(machine, &args.selection()?, WantedMessages::Since(args.time("ms")?))
+                .start_after
+                .to_string(),
             other => return Err(format!("no command {other:?}").into()),
         })
     }

@@ -38,16 +38,16 @@ impl IdHints {
 impl IdHintSlot<'_> {
     /// The greatest id up to `highest` whose low 32 bits match the hint.
     pub(super) fn get(&self, highest: TopicId) -> TopicId {
-        let behind = low_half(highest).wrapping_sub(self.0.load(Ordering::Relaxed));
+        let behind = low_32_bits(highest).wrapping_sub(self.0.load(Ordering::Relaxed));
         TopicId::new(highest.get().wrapping_sub(behind.into()))
     }
 
     pub(super) fn set(&self, id: TopicId) {
-        self.0.store(low_half(id), Ordering::Relaxed);
+        self.0.store(low_32_bits(id), Ordering::Relaxed);
     }
 }
 
-fn low_half(id: TopicId) -> u32 {
+fn low_32_bits(id: TopicId) -> u32 {
     u32::try_from(id.get() & u64::from(u32::MAX)).expect("32 bits")
 }
 

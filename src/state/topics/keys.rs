@@ -44,7 +44,7 @@ impl IdempotencyRecord {
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
     }
 
-    /// The entry under which [`Records::index`] lists this idempotency key: the low 32 bits of its hash and of its
+    /// The entry under which [`KeyRecords::index`] lists this idempotency key: the low 32 bits of its hash and of its
     /// number.
     fn index_entry(&self, number: u64) -> (u32, u32) {
         (low_bits(lookup_hash(&self.key)), low_bits(number))
@@ -60,15 +60,15 @@ impl IdempotencyRecord {
 #[derive(Debug)]
 pub(in crate::state) struct IdempotencyKeys {
     /// The records are allocated only while the topic has keys in memory or in the store. Idle topics have none.
-    records: Option<Box<Records>>,
+    records: Option<Box<KeyRecords>>,
     /// The number of the next key.
     next_key_number: u64,
     /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
-    pub(in crate::state) forgotten_up_to: Timestamp,
+    pub(in crate::state) evicted_early_up_to: Timestamp,
 }
 
 #[derive(Debug)]
-struct Records {
+struct KeyRecords {
     queue: Queue<IdempotencyRecord>,
     /// A lookup index that holds the low 32 bits of each key's hash and number. It is empty with fewer than
     /// [`INDEXED_KEYS_MIN`] keys.
@@ -87,7 +87,7 @@ pub(in crate::state) struct KeyChanges {
 
 impl IdempotencyKeys {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self { records: None, next_key_number: first, forgotten_up_to: Timestamp::default() }
+        Self { records: None, next_key_number: first, evicted_early_up_to: Timestamp::default() }
     }
 
     /// The numbers of the retained keys.
@@ -107,8 +107,12 @@ impl IdempotencyKeys {
     /// early.
     pub(in crate::state) fn effective_window(&self, window: DedupWindow, now: Timestamp) -> Duration {
         if self.len() < window.max_keys {
-            let has_forgotten = self.forgotten_up_to > Timestamp::default();
-            return window.max_age().min(if has_forgotten { now.since(self.forgotten_up_to) } else { Duration::MAX });
+            let has_forgotten = self.evicted_early_up_to > Timestamp::default();
+            return window.max_age().min(if has_forgotten {
+                now.since(self.evicted_early_up_to)
+            } else {
+                Duration::MAX
+            });
         }
         let kept = self.oldest().map_or(Duration::ZERO, |oldest| now.since(oldest.created_at));
         kept.min(window.max_age())
@@ -133,7 +137,7 @@ impl IdempotencyKeys {
     }
 
     pub(in crate::state) fn insert(&mut self, record: IdempotencyRecord) {
-        self.records.get_or_insert_with(|| Box::new(Records::starting_at(self.next_key_number))).push(record);
+        self.records.get_or_insert_with(|| Box::new(KeyRecords::starting_at(self.next_key_number))).push(record);
         self.next_key_number += 1;
     }
 
@@ -141,8 +145,8 @@ impl IdempotencyKeys {
         self.records.as_ref()?.queue.oldest()
     }
 
-    pub(super) fn forget_oldest(&mut self) {
-        self.forgotten_up_to = self.oldest().map_or(self.forgotten_up_to, |oldest| oldest.created_at);
+    pub(super) fn evict_oldest_early(&mut self) {
+        self.evicted_early_up_to = self.oldest().map_or(self.evicted_early_up_to, |oldest| oldest.created_at);
         self.prune_oldest();
     }
 
@@ -222,7 +226,7 @@ impl IdempotencyKeys {
     }
 }
 
-impl Records {
+impl KeyRecords {
     fn starting_at(first: u64) -> Self {
         Self {
             queue: Queue::starting_at(first),

@@ -1,12 +1,12 @@
 //! What the state holds about topics: their messages, idempotency keys, expiry, tombstones and policies.
 
-pub(super) mod deleted_messages;
+pub(super) mod deleted_message_times;
+pub(super) mod dropped_tombstones;
 pub(super) mod expiry;
-pub(super) mod forgotten;
 mod id_hints;
 pub(super) mod key_counts;
+pub(super) mod key_deletion_times;
 pub(super) mod keys;
-pub(super) mod lost_keys;
 pub(super) mod name_index;
 pub(super) mod payloads;
 pub(super) mod policies;

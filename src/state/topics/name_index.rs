@@ -6,7 +6,7 @@ use std::{array, iter};
 
 use crate::domain::{Pattern, SortedSet, TopicName, lookup_hash};
 
-/// Deeper levels are not indexed, so that a name takes little memory whatever its form.
+/// How many colon-separated levels of a topic name are indexed. The limit bounds the memory that one name takes.
 const INDEXED_NAME_LEVELS_MAX: usize = 8;
 
 /// A rebuild sorts the hashes of the names' levels in buckets, selected by this many leading bits. Each bucket fits
@@ -18,10 +18,10 @@ const SORT_BUCKET_BITS: u32 = 8;
 pub(in crate::state) struct NameIndex {
     /// All names with their ids, sorted by name. This order also serves as the index for the first level.
     ids: SortedSet<(TopicName, u64)>,
-    /// An inverted index from the [hash](level_key) of a level's depth and text to the names that have this level. A
+    /// An inverted index from the [hash](level_hash) of a level's depth and text to the names that have this level. A
     /// collision only adds candidates.
     by_level: SortedSet<(u32, TopicName)>,
-    /// The names with each number of levels.
+    /// The topic names, grouped by their number of colon-separated levels.
     by_level_count: BTreeMap<usize, SortedSet<TopicName>>,
 }
 
@@ -33,7 +33,7 @@ impl NameIndex {
     ///
     /// # Errors
     /// If a name occurs twice, returns the higher of its two ids.
-    pub(super) fn refill(&mut self, count: usize, ids: impl Iterator<Item = (TopicName, u64)>) -> Result<(), u64> {
+    pub(super) fn rebuild(&mut self, count: usize, ids: impl Iterator<Item = (TopicName, u64)>) -> Result<(), u64> {
         let mut sorted = Vec::with_capacity(count);
         sorted.extend(ids.map(|named| (0, named)));
         sort_names_from_byte(0, &mut sorted)?;
@@ -44,7 +44,7 @@ impl NameIndex {
         let mut buckets = vec![Vec::new(); 1 << SORT_BUCKET_BITS];
         let mut lengths: BTreeMap<_, Vec<_>> = self.by_level_count.keys().map(|length| (*length, Vec::new())).collect();
         for (rank, (name, _)) in (0_u32..).zip(self.from(Bound::Unbounded)) {
-            for key in level_keys(name) {
+            for key in level_hashes(name) {
                 let bucket =
                     buckets.get_mut((key >> (u32::BITS - SORT_BUCKET_BITS)) as usize).expect("one for each prefix");
                 bucket.push((key, rank, name.clone()));
@@ -80,7 +80,7 @@ impl NameIndex {
     /// Adds a name, which must not be in the index yet.
     pub(super) fn insert(&mut self, name: &TopicName, id: u64) {
         self.ids.insert((name.clone(), id));
-        for key in level_keys(name) {
+        for key in level_hashes(name) {
             self.by_level.insert((key, name.clone()));
         }
         self.by_level_count.entry(level_count(name)).or_default().insert(name.clone());
@@ -89,7 +89,7 @@ impl NameIndex {
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<u64> {
         let id = self.get(name)?;
         self.ids.remove(&(name.clone(), id));
-        for key in level_keys(name) {
+        for key in level_hashes(name) {
             self.by_level.remove(&(key, name.clone()));
         }
         self.by_level_count.entry(level_count(name)).or_default().remove(name);
@@ -136,7 +136,7 @@ impl NameIndex {
     /// not `name`, and returns its names after `name`.
     fn candidates_after_mismatch(&self, name: &TopicName, pattern: &Pattern) -> Option<SortedNames<'_>> {
         let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..INDEXED_NAME_LEVELS_MAX).contains(depth));
-        if let Some(list) = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text)).map(level_key) {
+        if let Some(list) = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text)).map(level_hash) {
             let start = self.by_level.partition_point(|(key, other)| (*key, other) <= (list, name));
             let later = self.by_level.range(start..self.by_level.all().end);
             return Some(Box::new(later.map_while(move |(key, name)| (*key == list).then_some(name))));
@@ -174,11 +174,11 @@ fn sort_names_from_byte(offset: usize, names: &mut [(u64, (TopicName, u64))]) ->
     })
 }
 
-fn level_keys(name: &TopicName) -> impl Iterator<Item = u32> {
-    name.levels().enumerate().take(INDEXED_NAME_LEVELS_MAX).skip(1).map(level_key)
+fn level_hashes(name: &TopicName) -> impl Iterator<Item = u32> {
+    name.levels().enumerate().take(INDEXED_NAME_LEVELS_MAX).skip(1).map(level_hash)
 }
 
-fn level_key(depth_and_text: (usize, &str)) -> u32 {
+fn level_hash(depth_and_text: (usize, &str)) -> u32 {
     (lookup_hash(depth_and_text) >> u32::BITS) as u32
 }
 
@@ -210,7 +210,7 @@ mod tests {
             for (name, id) in names() {
                 if inserted.get(&name).is_some() { repeated.push(id) } else { inserted.insert(&name, id) }
             }
-            match filled.refill(texts.len(), names()) {
+            match filled.rebuild(texts.len(), names()) {
                 Ok(()) => prop_assert_eq!(format!("{filled:?}"), format!("{inserted:?}")),
                 Err(id) => prop_assert!(repeated.contains(&id)),
             }

@@ -12,7 +12,7 @@ use crate::state::persist::packing;
 #[derive(Debug, Default)]
 pub(in crate::state) struct Memtable {
     /// The last position before this memtable.
-    after: Position,
+    preceding_position: Position,
     by_position: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,
     bytes: u64,
@@ -23,8 +23,8 @@ pub(in crate::state) struct Memtable {
 }
 
 impl Memtable {
-    fn starting_after(after: Position) -> Self {
-        Self { after, ..Self::default() }
+    fn starting_after(preceding_position: Position) -> Self {
+        Self { preceding_position, ..Self::default() }
     }
 
     /// The messages by topic, in order.
@@ -39,11 +39,11 @@ impl Memtable {
     }
 
     pub(in crate::state) fn starts_after(&self, position: Position) -> bool {
-        position <= self.after
+        position <= self.preceding_position
     }
 
     fn index(&self, position: Position) -> Option<usize> {
-        usize::try_from(position.get().checked_sub(self.after.get())?.checked_sub(1)?).ok()
+        usize::try_from(position.get().checked_sub(self.preceding_position.get())?.checked_sub(1)?).ok()
     }
 
     fn get(&self, position: Position) -> Option<&Arc<Message>> {
@@ -75,7 +75,7 @@ pub(in crate::state) struct Payloads {
     current: Memtable,
     frozen: Option<Arc<Memtable>>,
     /// Topics with evicted messages that are in the store, or in the checkpoint in progress.
-    evicted: BTreeSet<TopicId>,
+    topics_with_evictions: BTreeSet<TopicId>,
     /// The size of the evicted messages that the next checkpoint will delete from the store.
     freed_bytes: u64,
     /// The size of all retained messages.
@@ -132,13 +132,13 @@ impl Payloads {
         self.retained_bytes -= bytes;
         self.freed_bytes += bytes;
         if messages > 0 {
-            self.evicted.insert(topic);
+            self.topics_with_evictions.insert(topic);
         }
     }
 
     /// The first position that is neither in the store nor in the checkpoint in progress.
     pub(in crate::state) fn first_unstored(&self) -> Position {
-        self.current.after.next()
+        self.current.preceding_position.next()
     }
 
     pub(in crate::state) fn freed_bytes(&self) -> u64 {
@@ -167,7 +167,7 @@ impl Payloads {
         let messages = Arc::new(std::mem::replace(&mut self.current, Memtable::starting_after(position)));
         self.frozen = Some(Arc::clone(&messages));
         self.freed_bytes = 0;
-        Some(FrozenPayloads { messages, evicted: std::mem::take(&mut self.evicted) })
+        Some(FrozenPayloads { messages, evicted: std::mem::take(&mut self.topics_with_evictions) })
     }
 
     /// Releases the frozen memtable, which must be in the store by now.
@@ -178,7 +178,7 @@ impl Payloads {
     /// An upper bound on the rows (key-value records) of messages that a checkpoint would write now, given the number
     /// of changed topics.
     pub(in crate::state) fn changed_rows(&self, topics: usize) -> usize {
-        packing::rows_max(self.current.messages, topics, self.current.bytes)
+        packing::row_count_upper_bound(self.current.messages, topics, self.current.bytes)
     }
 
     pub(in crate::state) fn changed_messages(&self) -> usize {

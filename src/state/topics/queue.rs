@@ -6,8 +6,8 @@ use std::ops::Range;
 
 /// A FIFO queue whose items have stable, consecutive sequence numbers. Holds a topic's messages or idempotency keys.
 ///
-/// A long queue is split into blocks, so that growing or shrinking copies at most one block. Copying delays log
-/// entries.
+/// A long queue is split into blocks, so that growing or shrinking copies at most one block. A longer copy would delay
+/// the application of log entries.
 #[derive(Debug)]
 pub(in crate::state) struct Queue<T, const BLOCK_ITEMS: usize = 32_768> {
     first: u64,

@@ -8,7 +8,7 @@ use super::topic::MessageMeta;
 
 /// A [`Queue`] of messages, numbered by seq, with their total size and digest.
 #[derive(Debug)]
-pub(in crate::state) struct Retained(Repr);
+pub(in crate::state) struct RetainedMessages(Repr);
 
 #[derive(Debug)]
 enum Repr {
@@ -27,7 +27,7 @@ struct MessageQueue {
     blocks: BlockSums,
 }
 
-impl Retained {
+impl RetainedMessages {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
         Self(Repr::Empty(first))
     }
@@ -106,8 +106,8 @@ impl Retained {
         }
     }
 
-    /// Takes the oldest messages until `is_enough` accepts the seq after them and their total size, or none is left.
-    /// Returns that seq, and their size and digest.
+    /// Adds up the oldest messages, without removing them, until `is_enough` accepts the seq after them and their total
+    /// size, or none is left. Returns that seq, and their size and digest.
     pub(super) fn shortest_prefix(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, SizeAndDigest) {
         match &self.0 {
             Repr::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), SizeAndDigest::default()),
@@ -209,7 +209,7 @@ mod tests {
             base in prop_oneof![Just(0), Just(u64::from(u32::MAX) - 10)],
             steps in prop::collection::vec((0..7_u8, 0..30_u64, 0..30_u64), 0..80),
         ) {
-            let (mut retained, mut model) = (Retained::starting_at(base + 1), VecDeque::<MessageMeta>::new());
+            let (mut retained, mut model) = (RetainedMessages::starting_at(base + 1), VecDeque::<MessageMeta>::new());
             for (kind, from, to) in steps {
                 let (from, to) = (base + from, base + to);
                 match kind {
@@ -222,7 +222,7 @@ mod tests {
                         model.retain(|meta| meta.position.get() >= from);
                     }
                     3 => {
-                        let mut restored = Retained::starting_at(retained.numbers().start);
+                        let mut restored = RetainedMessages::starting_at(retained.numbers().start);
                         restored.reuse_allocation(retained);
                         model.iter().rev().for_each(|meta| restored.push(*meta));
                         restored.sort();

@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::forgotten::DroppedTombstones;
+use super::dropped_tombstones::DroppedTombstones;
 use super::name_index::NameIndex;
 use crate::domain::{Position, TopicName};
 use crate::state::FormatVersion;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::persist::row_set::RowSet;
 
-/// This many of the last deletions have a tombstone, at a few hundred bytes each. Of older ones, only upper bounds for
-/// their positions are known.
+/// The maximum number of tombstones, which take a few hundred bytes each. For topics that were deleted earlier, only
+/// upper bounds for their positions are known.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
 /// Tombstones are dropped in batches of this size, because each drop recomputes all the patterns that summarize dropped
@@ -19,18 +19,19 @@ const TOMBSTONE_DROP_BATCH: usize = 1_000;
 
 /// The last positions of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct LastOffsets {
+pub(in crate::state) struct DeletedTopicPositions {
     /// An upper bound for the positions of the deleted messages, or zero if there were none.
     pub(in crate::state) last_position: Position,
     /// The cluster's newest position when a topic of this name was last deleted. It is `None` if no such topic was
     /// deleted, or its tombstone was dropped.
-    pub(in crate::state) deleted_at: Option<Position>,
+    pub(in crate::state) deletion_position: Option<Position>,
 }
 
-impl LastOffsets {
+impl DeletedTopicPositions {
     /// The lowest cursor at which a client has missed neither a message of the deleted topics nor their deletion.
     pub(in crate::state) fn caught_up_position(self) -> Position {
-        self.last_position.max(self.deleted_at.map_or(Position::ZERO, |at| Position::new(at.get().saturating_add(1))))
+        self.last_position
+            .max(self.deletion_position.map_or(Position::ZERO, |at| Position::new(at.get().saturating_add(1))))
     }
 }
 
@@ -39,7 +40,7 @@ impl LastOffsets {
 pub(in crate::state) struct Tombstone {
     pub(in crate::state) name: TopicName,
     /// The last positions of this topic and of earlier topics with the same name.
-    pub(in crate::state) offsets: LastOffsets,
+    pub(in crate::state) positions: DeletedTopicPositions,
     /// Whether the topic had ended before it expired. A publish doesn't recreate such a topic. Format 9 added this
     /// field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -48,9 +49,9 @@ pub(in crate::state) struct Tombstone {
 
 impl Tombstone {
     pub(in crate::state) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode_extended(bytes).map(|((name, offsets), has_ended_and_expired)| Self {
+        codec::decode_extended(bytes).map(|((name, positions), has_ended_and_expired)| Self {
             name,
-            offsets,
+            positions,
             has_ended_and_expired,
         })
     }
@@ -61,12 +62,12 @@ impl Tombstone {
 pub(in crate::state) struct Tombstones {
     pub(in crate::state) rows: RowSet<Tombstone>,
     names: NameIndex,
-    pub(in crate::state) forgotten: DroppedTombstones,
+    pub(in crate::state) dropped: DroppedTombstones,
 }
 
 impl Tombstones {
-    pub(in crate::state) fn new(next_row_id: u64, forgotten: DroppedTombstones) -> Self {
-        Self { rows: RowSet::starting_at(next_row_id), names: NameIndex::default(), forgotten }
+    pub(in crate::state) fn new(next_row_id: u64, dropped: DroppedTombstones) -> Self {
+        Self { rows: RowSet::starting_at(next_row_id), names: NameIndex::default(), dropped }
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -74,9 +75,12 @@ impl Tombstones {
     }
 
     /// The last positions of earlier topics of this name, if there were any. If unknown, an upper bound.
-    pub(in crate::state) fn last_offsets(&self, name: &TopicName) -> LastOffsets {
-        let unknown = || LastOffsets { last_position: self.forgotten.last_position_for_name(name), deleted_at: None };
-        self.get(name).map_or_else(unknown, |tombstone| tombstone.offsets)
+    pub(in crate::state) fn last_positions(&self, name: &TopicName) -> DeletedTopicPositions {
+        let unknown = || DeletedTopicPositions {
+            last_position: self.dropped.last_position_for_name(name),
+            deletion_position: None,
+        };
+        self.get(name).map_or_else(unknown, |tombstone| tombstone.positions)
     }
 
     pub(in crate::state) fn row_id(&self, name: &TopicName) -> Option<u64> {
@@ -95,17 +99,17 @@ impl Tombstones {
         let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
         if format < FormatVersion::V9 {
             for (_, last) in self.drop_oldest(excess) {
-                self.forgotten.up_to = self.forgotten.up_to.max(last);
+                self.dropped.up_to = self.dropped.up_to.max(last);
             }
         } else if excess >= TOMBSTONE_DROP_BATCH {
             let dropped = self.drop_oldest(excess);
-            self.forgotten.add(&dropped);
+            self.dropped.add(&dropped);
         }
     }
 
     fn drop_oldest(&mut self, count: usize) -> Vec<(TopicName, Position)> {
         let oldest = std::iter::from_fn(|| self.rows.remove_first()).take(count);
-        let dropped: Vec<_> = oldest.map(|tombstone| (tombstone.name, tombstone.offsets.last_position)).collect();
+        let dropped: Vec<_> = oldest.map(|tombstone| (tombstone.name, tombstone.positions.last_position)).collect();
         for (name, _) in &dropped {
             self.names.remove(name);
         }
@@ -114,12 +118,12 @@ impl Tombstones {
 
     /// Removes the tombstone of a topic that is created again. Returns the last positions of its predecessors, for the
     /// new topic to inherit.
-    pub(in crate::state) fn take_last_offsets(&mut self, name: &TopicName) -> LastOffsets {
-        let offsets = self.last_offsets(name);
+    pub(in crate::state) fn take_last_positions(&mut self, name: &TopicName) -> DeletedTopicPositions {
+        let positions = self.last_positions(name);
         if let Some(row_id) = self.names.remove(name) {
             self.rows.remove(row_id);
         }
-        offsets
+        positions
     }
 
     /// Adds a tombstone from the store. `false` if its name is taken, or its row id is invalid.

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::expiry::{ExpiryCheck, expires_at, is_expired};
 use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
-use super::retained::Retained;
-use super::tombstones::LastOffsets;
+use super::retained::RetainedMessages;
+use super::tombstones::DeletedTopicPositions;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{
     Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, WriterSeq,
@@ -18,7 +18,7 @@ use crate::domain::{
 use crate::state::DedupWindow;
 use crate::state::log::encoding::{Format9Settings, settings_in_outcome};
 use crate::state::persist::digest::{self, Digest};
-use crate::state::persist::rows::{TopicAdditions, TopicLifetime};
+use crate::state::persist::rows::{TopicLifetime, TopicRowExtensions};
 
 /// Identifies a topic in the store. Never reused, so leftovers of a deleted topic can't appear in a new one of its
 /// name.
@@ -114,7 +114,7 @@ impl MessageMeta {
 
 /// The newest evicted message of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct Evicted {
+pub(in crate::state) struct LastEvictedMessage {
     /// The message's position, or zero if no message was evicted.
     pub(in crate::state) position: Position,
     pub(in crate::state) created_at: Timestamp,
@@ -130,12 +130,12 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) created_at: Timestamp,
     /// An upper bound for the message positions of deleted topics with the same name, used to report gaps.
     predecessor_position: Position,
-    rare: Option<Box<RareFields>>,
-    pub(in crate::state) evicted: Evicted,
+    rare: Option<Box<RarelyUsedFields>>,
+    pub(in crate::state) evicted: LastEvictedMessage,
     /// The count of all topics' evictions as of this topic's last eviction, which tells whether it has evicted since a
     /// given moment. It is not replicated.
     pub(in crate::state) eviction_count_at_last_eviction: u64,
-    pub(in crate::state) retained: Retained,
+    pub(in crate::state) retained: RetainedMessages,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
     /// The digest of the topic's row, cached so that comparing nodes needn't encode all topics.
@@ -145,13 +145,13 @@ pub(in crate::state) struct Topic {
 
 /// Fields that are allocated only for a topic that was reconfigured or recreated, or that uses writer seqs.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(in crate::state) struct RareFields {
+pub(in crate::state) struct RarelyUsedFields {
     /// When the expiry was set. Idle time counts from then at the earliest, so that setting an expiry doesn't delete an
     /// idle topic at once.
     pub(in crate::state) expiry_set_at: Timestamp,
     /// When [`crate::domain::Ending::after_seconds`] was set. Idle time counts from then at the earliest.
     pub(in crate::state) end_set_at: Timestamp,
-    predecessor_deleted_at: Option<Position>,
+    predecessor_deletion_position: Option<Position>,
     /// The highest writer seq that the topic has accepted, or zero if there was none.
     pub(in crate::state) writer_seq: WriterSeq,
 }
@@ -164,7 +164,7 @@ impl Topic {
         name: TopicName,
         settings: Arc<TopicSettings>,
         created_at: Timestamp,
-        predecessor_offsets: LastOffsets,
+        predecessor_positions: DeletedTopicPositions,
     ) -> Self {
         let mut topic = Self {
             id,
@@ -172,25 +172,28 @@ impl Topic {
             settings,
             closed: false,
             created_at,
-            predecessor_position: predecessor_offsets.last_position,
+            predecessor_position: predecessor_positions.last_position,
             rare: None,
-            evicted: Evicted::default(),
+            evicted: LastEvictedMessage::default(),
             eviction_count_at_last_eviction: 0,
-            retained: Retained::starting_at(Self::SEQ_FIRST),
+            retained: RetainedMessages::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
             expiry_check: ExpiryCheck::NEVER,
             row_digest: Digest::default(),
         };
-        topic.update_rare_fields(|rare| rare.predecessor_deleted_at = predecessor_offsets.deleted_at);
+        topic.update_rare_fields(|rare| rare.predecessor_deletion_position = predecessor_positions.deletion_position);
         topic
     }
 
     /// The last positions of deleted topics with the same name, used to tell resuming clients what they missed.
-    pub(in crate::state) fn predecessor_offsets(&self) -> LastOffsets {
-        LastOffsets { last_position: self.predecessor_position, deleted_at: self.rare_fields().predecessor_deleted_at }
+    pub(in crate::state) fn predecessor_positions(&self) -> DeletedTopicPositions {
+        DeletedTopicPositions {
+            last_position: self.predecessor_position,
+            deletion_position: self.rare_fields().predecessor_deletion_position,
+        }
     }
 
-    pub(in crate::state) fn update_rare_fields(&mut self, change: impl FnOnce(&mut RareFields)) {
+    pub(in crate::state) fn update_rare_fields(&mut self, change: impl FnOnce(&mut RarelyUsedFields)) {
         let mut rare = self.rare_fields();
         change(&mut rare);
         if rare != self.rare_fields() {
@@ -198,11 +201,11 @@ impl Topic {
         }
     }
 
-    fn rare_fields(&self) -> RareFields {
-        let usual = RareFields {
+    fn rare_fields(&self) -> RarelyUsedFields {
+        let usual = RarelyUsedFields {
             expiry_set_at: self.created_at,
             end_set_at: self.created_at,
-            predecessor_deleted_at: None,
+            predecessor_deletion_position: None,
             writer_seq: WriterSeq::default(),
         };
         self.rare.as_deref().copied().unwrap_or(usual)
@@ -220,7 +223,7 @@ impl Topic {
 
     /// The lowest cursor after which the topic has neither a message nor a gap.
     pub(in crate::state) fn caught_up_position(&self) -> Position {
-        self.last_position().max(self.predecessor_offsets().caught_up_position())
+        self.last_position().max(self.predecessor_positions().caught_up_position())
     }
 
     /// The total size of the retained messages.
@@ -250,14 +253,14 @@ impl Topic {
         TopicLifetime { expiry, expiry_set_at, closed: self.closed }
     }
 
-    pub(in crate::state) fn additions(&self) -> TopicAdditions {
+    pub(in crate::state) fn row_extensions(&self) -> TopicRowExtensions {
         let ends_when_idle = self.settings.end.after_seconds.is_some();
         let end_set_at = if ends_when_idle { self.rare_fields().end_set_at } else { Timestamp::default() };
         let settings = Format9Settings { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
-        TopicAdditions {
+        TopicRowExtensions {
             settings,
             end_set_at,
-            keys_forgotten_up_to: self.keys.forgotten_up_to,
+            keys_evicted_early_up_to: self.keys.evicted_early_up_to,
             writer_seq: self.writer_seq(),
         }
     }
@@ -309,8 +312,8 @@ impl Topic {
         self.evict_until(|first, evicted_bytes| first >= first_allowed && evicted_bytes >= excess_bytes, payloads);
     }
 
-    /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before
-    /// it.
+    /// Evicts the oldest messages in bulk until `is_enough` returns true. `is_enough` gets the first seq that would
+    /// remain, and the number of bytes that would be evicted.
     fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
         let start = self.retained.numbers().start;
         let (end, evicted) = self.retained.shortest_prefix(is_enough);
@@ -322,7 +325,7 @@ impl Topic {
         payloads.evict_stored(self.id, unstored - start, stored.bytes);
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
 
-        self.evicted = Evicted { position: last.position, created_at: last.created_at };
+        self.evicted = LastEvictedMessage { position: last.position, created_at: last.created_at };
         self.eviction_count_at_last_eviction = payloads.evictions();
         self.retained.remove_before(end, evicted);
         self.retained.update_block_sums();
@@ -379,7 +382,7 @@ impl Topic {
 
     fn evict_oldest(&mut self, payloads: &mut Payloads) {
         let Some(meta) = self.retained.pop() else { return };
-        self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
+        self.evicted = LastEvictedMessage { position: meta.position, created_at: meta.created_at };
         payloads.evict(self.id, &meta);
         self.eviction_count_at_last_eviction = payloads.evictions();
     }
@@ -426,7 +429,7 @@ impl Topic {
 
     /// Whether the topic has ended and has an expiry. Its tombstone will then have to [keep publishes from recreating
     /// it](super::tombstones::Tombstone::has_ended_and_expired).
-    pub(super) fn has_ended_and_expires(&self) -> bool {
+    pub(super) fn is_ended_with_expiry(&self) -> bool {
         self.closed && self.settings.expiry != Expiry::Never
     }
 

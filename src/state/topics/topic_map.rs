@@ -10,7 +10,7 @@ use super::keys::KeyChanges;
 use super::name_index::NameIndex;
 use super::payloads::Payloads;
 use super::settings_cache::SettingsCache;
-use super::tombstones::LastOffsets;
+use super::tombstones::DeletedTopicPositions;
 use super::topic::{Topic, TopicId};
 use super::topic_table::TopicTable;
 use super::unindexed::UnindexedTopics;
@@ -20,7 +20,8 @@ use crate::state::DedupWindow;
 use crate::state::persist::topic_digests::TopicDigests;
 use crate::state::persist::{checkpoint, rows};
 
-/// How many expiry steps ending a topic counts for, since its final message has to be stored and delivered.
+/// The cost of ending an idle topic in a log entry's budget for expiry, where evicting a message costs 1. Ending costs
+/// more because a final message has to be stored and delivered.
 const EXPIRY_STEPS_PER_TOPIC_END: usize = 10;
 
 /// The approximate disk space of an idempotency key that is alone in its row.
@@ -33,15 +34,15 @@ pub(in crate::state) struct TopicMap {
     by_id: TopicTable,
     pub(in crate::state) settings: SettingsCache,
     names: NameIndex,
-    hints: IdHints,
-    keys: KeyCounts,
+    id_hints: IdHints,
+    key_counts: KeyCounts,
     pub(in crate::state) digests: TopicDigests,
     next_id: TopicId,
     /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
     /// The encoded rows of the topics that have changed since the last checkpoint. Each change encodes the row for its
     /// digest anyway, and encoding all rows at the checkpoint would delay log entries.
-    changed: BTreeMap<TopicId, Vec<u8>>,
+    changed_topic_rows: BTreeMap<TopicId, Vec<u8>>,
     /// The disk space of the changed rows and of the new idempotency keys.
     changed_bytes: u64,
     /// The topics that have gained or lost idempotency keys since the last checkpoint.
@@ -73,12 +74,12 @@ impl TopicMap {
             by_id: TopicTable::default(),
             settings: SettingsCache::default(),
             names: NameIndex::default(),
-            hints: IdHints::default(),
-            keys: KeyCounts::default(),
+            id_hints: IdHints::default(),
+            key_counts: KeyCounts::default(),
             digests: TopicDigests::default(),
             next_id,
             first_unstored_id: next_id,
-            changed: BTreeMap::new(),
+            changed_topic_rows: BTreeMap::new(),
             changed_bytes: 0,
             changed_keys: BTreeSet::new(),
             deleted: Vec::new(),
@@ -95,10 +96,10 @@ impl TopicMap {
         let mut map = Self { names, ..Self::new(next_id) };
         for topic in by_id.all() {
             map.digests.insert(topic);
-            map.keys.update_count(topic.id, 0, topic.keys.len());
-            map.has_ended_expiring_topic |= topic.has_ended_and_expires();
+            map.key_counts.update_count(topic.id, 0, topic.keys.len());
+            map.has_ended_expiring_topic |= topic.is_ended_with_expiry();
         }
-        map.hints.resize_for_topics(by_id.len());
+        map.id_hints.resize_for_topics(by_id.len());
         Ok(Self { by_id, ..map })
     }
 
@@ -109,7 +110,7 @@ impl TopicMap {
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
-        let hint = self.hints.of(name)?;
+        let hint = self.id_hints.of(name)?;
         if let Some(topic) = self.by_id(hint.get(self.next_id))
             && topic.name == *name
         {
@@ -149,7 +150,7 @@ impl TopicMap {
 
     /// When the next topic has to be checked for expired messages and idempotency keys.
     pub(in crate::state) fn next_expiry_time(&self) -> Option<Timestamp> {
-        self.by_id.first_due().map(|(at, _)| at)
+        self.by_id.first_expiry_check().map(|(at, _)| at)
     }
 
     /// The topics from a name on, sorted by name.
@@ -171,16 +172,16 @@ impl TopicMap {
         name: TopicName,
         settings: TopicSettings,
         created_at: Timestamp,
-        predecessor_offsets: LastOffsets,
+        predecessor_positions: DeletedTopicPositions,
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
+        let topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_positions);
 
         self.names.insert(&topic.name, id.get());
         self.digests.insert(&topic);
-        self.hints.resize_for_topics(self.by_id.len() + 1);
-        if let Some(hint) = self.hints.of(&topic.name) {
+        self.id_hints.resize_for_topics(self.by_id.len() + 1);
+        if let Some(hint) = self.id_hints.of(&topic.name) {
             hint.set(id);
         }
         self.by_id.insert(topic);
@@ -191,11 +192,12 @@ impl TopicMap {
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
         let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
-        self.hints.resize_for_topics(self.by_id.len());
+        self.id_hints.resize_for_topics(self.by_id.len());
         self.digests.remove(&topic);
-        self.keys.update_count(topic.id, topic.keys.len(), 0);
+        self.key_counts.update_count(topic.id, topic.keys.len(), 0);
 
-        self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::metadata_disk_bytes(row.len()));
+        self.changed_bytes -=
+            self.changed_topic_rows.remove(&topic.id).map_or(0, |row| rows::metadata_disk_bytes(row.len()));
         self.changed_keys.remove(&topic.id);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
@@ -231,7 +233,7 @@ impl TopicMap {
         let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
         while steps_left > 0
             && checks_left > 0
-            && let Some((due, id)) = self.by_id.first_due()
+            && let Some((due, id)) = self.by_id.first_expiry_check()
             && due <= now
         {
             steps_left -= 1;
@@ -260,19 +262,19 @@ impl TopicMap {
     }
 
     pub(in crate::state) fn key_counts(&self) -> &KeyCounts {
-        &self.keys
+        &self.key_counts
     }
 
     /// Evicts the oldest idempotency keys of the topics with the most keys, within the work limit for one entry.
-    pub(in crate::state) fn forget_keys(&mut self, total_max: u64, window: DedupWindow) {
+    pub(in crate::state) fn evict_idempotency_keys(&mut self, total_max: u64, window: DedupWindow) {
         for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
-            let Some(id) = self.keys.topic_to_evict_key_from(total_max) else { return };
-            self.update(id, window, |topic| topic.keys.forget_oldest());
+            let Some(id) = self.key_counts.topic_to_evict_key_from(total_max) else { return };
+            self.update(id, window, |topic| topic.keys.evict_oldest_early());
         }
     }
 
     /// Makes the next checkpoint write the row of a topic, or delete all of its rows if it doesn't exist.
-    pub(in crate::state) fn touch(&mut self, id: TopicId) {
+    pub(in crate::state) fn mark_changed(&mut self, id: TopicId) {
         if self.change(id, |_| ()).is_none() {
             self.deleted.push(id);
         }
@@ -285,7 +287,7 @@ impl TopicMap {
 
     /// Topic rows that a checkpoint would change now.
     pub(in crate::state) fn changed_rows(&self) -> usize {
-        self.changed.len() + self.deleted.len()
+        self.changed_topic_rows.len() + self.deleted.len()
     }
 
     /// The changes since the last call, or since the state machine was restored.
@@ -295,7 +297,7 @@ impl TopicMap {
 
         let take_keys = |id| Some((id, self.by_id.get_mut(id)?.keys.take_changes()));
         TopicChanges {
-            rows: std::mem::take(&mut self.changed),
+            rows: std::mem::take(&mut self.changed_topic_rows),
             keys: std::mem::take(&mut self.changed_keys).into_iter().filter_map(take_keys).collect(),
             deleted: std::mem::take(&mut self.deleted),
         }
@@ -308,16 +310,17 @@ impl TopicMap {
             let result = change(topic);
 
             if topic.keys.retained() != keys {
-                self.keys.update_count(id, keys.end - keys.start, topic.keys.len());
+                self.key_counts.update_count(id, keys.end - keys.start, topic.keys.len());
                 self.changed_keys.insert(id);
                 self.changed_bytes += (topic.keys.retained().end - keys.end) * KEY_DISK_BYTES;
             }
-            self.has_ended_expiring_topic |= topic.has_ended_and_expires();
+            self.has_ended_expiring_topic |= topic.is_ended_with_expiry();
 
             let row = checkpoint::encoded_row(topic);
             self.digests.update(topic, &row);
             self.changed_bytes += rows::metadata_disk_bytes(row.len());
-            self.changed_bytes -= self.changed.insert(id, row).map_or(0, |old| rows::metadata_disk_bytes(old.len()));
+            self.changed_bytes -=
+                self.changed_topic_rows.insert(id, row).map_or(0, |old| rows::metadata_disk_bytes(old.len()));
             result
         })
     }
@@ -327,6 +330,6 @@ impl TopicMap {
 impl TopicMap {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        (self.names.indexes(), &self.keys, self.by_id.indexes())
+        (self.names.indexes(), &self.key_counts, self.by_id.indexes())
     }
 }

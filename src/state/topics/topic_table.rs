@@ -16,11 +16,11 @@ pub(in crate::state) struct TopicTable {
     pages: BTreeMap<u64, Page>,
     len: usize,
     /// The earliest expiry check of each page.
-    expiry_checks: BTreeSet<DueTopic>,
+    expiry_checks: BTreeSet<ScheduledExpiryCheck>,
 }
 
 /// The time of a topic's expiry check, and its id.
-type DueTopic = (Timestamp, TopicId);
+type ScheduledExpiryCheck = (Timestamp, TopicId);
 
 #[derive(Debug)]
 struct Page {
@@ -28,7 +28,7 @@ struct Page {
     occupied_bitmap: u64,
     /// The page's topics, sorted by id. An empty page is removed.
     topics: Vec<Topic>,
-    first_due: Option<DueTopic>,
+    first_expiry_check: Option<ScheduledExpiryCheck>,
     /// No topic of this page has a message or a gap after this position, so streams that resume from here on can skip
     /// the page.
     caught_up_position: Position,
@@ -40,18 +40,18 @@ impl TopicTable {
     }
 
     pub(in crate::state) fn get(&self, id: TopicId) -> Option<&Topic> {
-        let page = self.pages.get(&page_of(id))?;
+        let page = self.pages.get(&page_number_of(id))?;
         page.topics.get(page.find(id)?)
     }
 
     /// The topic whose expiry check comes first.
-    pub(super) fn first_due(&self) -> Option<DueTopic> {
+    pub(super) fn first_expiry_check(&self) -> Option<ScheduledExpiryCheck> {
         self.expiry_checks.first().copied()
     }
 
     /// Changes a topic, and updates its page's newest position and earliest expiry check.
     pub(super) fn update<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
-        let page = self.pages.get_mut(&page_of(id))?;
+        let page = self.pages.get_mut(&page_number_of(id))?;
         let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
         let check = topic.expiry_check;
         let result = change(topic);
@@ -63,7 +63,8 @@ impl TopicTable {
         Some(result)
     }
 
-    /// Recomputes `caught_up_position` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
+    /// Recomputes `caught_up_position` and `first_expiry_check` of all pages after a restore, which bypasses
+    /// [`Self::update`].
     pub(super) fn reindex(&mut self) {
         for page in self.pages.values_mut() {
             page.caught_up_position = page.topics.iter().map(Topic::caught_up_position).max().unwrap_or_default();
@@ -74,7 +75,7 @@ impl TopicTable {
     /// Borrows a topic without updating its page. Use this only during a restore, or for changes that affect neither
     /// messages nor the expiry check.
     pub(in crate::state) fn get_mut(&mut self, id: TopicId) -> Option<&mut Topic> {
-        let page = self.pages.get_mut(&page_of(id))?;
+        let page = self.pages.get_mut(&page_number_of(id))?;
         page.find(id).and_then(|index| page.topics.get_mut(index))
     }
 
@@ -92,28 +93,29 @@ impl TopicTable {
     /// call [`Self::reindex`].
     pub(super) fn insert(&mut self, topic: Topic) {
         let id = topic.id;
-        if let Some((_, newest)) = self.pages.iter_mut().next_back().filter(|(number, _)| **number < page_of(id)) {
+        if let Some((_, newest)) = self.pages.iter_mut().next_back().filter(|(number, _)| **number < page_number_of(id))
+        {
             // Ids only increase, so the previous page will get no more topics.
             newest.topics.shrink_to_fit();
         }
 
-        let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
-        page.occupied_bitmap |= bit_of(id);
+        let page = self.pages.entry(page_number_of(id)).or_insert_with(Page::new);
+        page.occupied_bitmap |= occupancy_bit(id);
         self.len += 1;
-        page.topics.insert(page.rank(id), topic);
+        page.topics.insert(page.index_in_page(id), topic);
     }
 
     pub(in crate::state) fn remove(&mut self, id: TopicId) -> Option<Topic> {
-        let page = self.pages.get_mut(&page_of(id))?;
+        let page = self.pages.get_mut(&page_number_of(id))?;
         let topic = page.topics.remove(page.find(id)?);
-        page.occupied_bitmap &= !bit_of(id);
+        page.occupied_bitmap &= !occupancy_bit(id);
         self.len -= 1;
 
-        if page.first_due.is_some_and(|(_, first)| first == id) {
+        if page.first_expiry_check.is_some_and(|(_, first)| first == id) {
             page.update_first_expiry_check(&mut self.expiry_checks);
         }
         if page.topics.is_empty() {
-            self.pages.remove(&page_of(id));
+            self.pages.remove(&page_number_of(id));
         } else if page.topics.len() < page.topics.capacity() / 2 {
             page.topics.shrink_to_fit();
         }
@@ -138,7 +140,7 @@ impl TopicTable {
 
     /// The topics from an id on, sorted by id.
     pub(in crate::state) fn from(&self, start: TopicId) -> impl Iterator<Item = &Topic> {
-        let topics = self.pages.range(page_of(start)..).flat_map(|(_, page)| &page.topics);
+        let topics = self.pages.range(page_number_of(start)..).flat_map(|(_, page)| &page.topics);
         topics.skip_while(move |topic| topic.id < start)
     }
 }
@@ -148,15 +150,15 @@ impl Page {
         Self {
             occupied_bitmap: 0,
             topics: Vec::with_capacity(TOPIC_IDS_PER_PAGE),
-            first_due: None,
+            first_expiry_check: None,
             caught_up_position: Position::ZERO,
         }
     }
 
-    fn update_first_expiry_check(&mut self, expiry_checks: &mut BTreeSet<DueTopic>) {
+    fn update_first_expiry_check(&mut self, expiry_checks: &mut BTreeSet<ScheduledExpiryCheck>) {
         let first = self.topics.iter().filter_map(|topic| Some((topic.expiry_check.at()?, topic.id))).min();
-        if first != self.first_due {
-            if let Some(earlier) = std::mem::replace(&mut self.first_due, first) {
+        if first != self.first_expiry_check {
+            if let Some(earlier) = std::mem::replace(&mut self.first_expiry_check, first) {
                 expiry_checks.remove(&earlier);
             }
             expiry_checks.extend(first);
@@ -164,20 +166,20 @@ impl Page {
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
-        if self.occupied_bitmap & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
+        if self.occupied_bitmap & occupancy_bit(id) == 0 { None } else { Some(self.index_in_page(id)) }
     }
 
     /// The number of topics in this page that have a lower id.
-    fn rank(&self, id: TopicId) -> usize {
-        (self.occupied_bitmap & (bit_of(id) - 1)).count_ones() as usize
+    fn index_in_page(&self, id: TopicId) -> usize {
+        (self.occupied_bitmap & (occupancy_bit(id) - 1)).count_ones() as usize
     }
 }
 
-fn page_of(id: TopicId) -> u64 {
+fn page_number_of(id: TopicId) -> u64 {
     id.get() / TOPIC_IDS_PER_PAGE as u64
 }
 
-fn bit_of(id: TopicId) -> u64 {
+fn occupancy_bit(id: TopicId) -> u64 {
     1 << (id.get() % TOPIC_IDS_PER_PAGE as u64)
 }
 
@@ -189,7 +191,7 @@ impl TopicTable {
         let covers =
             |page: &Page| page.topics.iter().all(|topic| topic.caught_up_position() <= page.caught_up_position);
         let pages: Vec<_> =
-            self.pages.values().map(|page| (page.occupied_bitmap, page.first_due, covers(page))).collect();
+            self.pages.values().map(|page| (page.occupied_bitmap, page.first_expiry_check, covers(page))).collect();
         (self.len, &self.expiry_checks, pages)
     }
 }
@@ -203,7 +205,7 @@ mod tests {
     use super::*;
     use crate::domain::TopicName;
     use crate::state::topics::expiry::ExpiryCheck;
-    use crate::state::topics::tombstones::LastOffsets;
+    use crate::state::topics::tombstones::DeletedTopicPositions;
 
     proptest! {
         #[test]
@@ -213,7 +215,7 @@ mod tests {
             let (mut table, mut model) = (TopicTable::default(), BTreeMap::new());
             for (kind, id, millis) in steps {
                 let (id, at) = (TopicId::new(10 * id), millis.map(Timestamp::from_millis));
-                let mut topic = Topic::new(id, TopicName::hub(), Arc::default(), Timestamp::default(), LastOffsets::default());
+                let mut topic = Topic::new(id, TopicName::hub(), Arc::default(), Timestamp::default(), DeletedTopicPositions::default());
                 let exists = model.insert(id, at).is_some();
                 match kind {
                     0 => drop((table.remove(id), model.remove(&id))),
@@ -229,7 +231,7 @@ mod tests {
                         table.update(id, |topic| topic.expiry_check = ExpiryCheck::new(at));
                     }
                 }
-                prop_assert_eq!(table.first_due(), model.iter().filter_map(|(id, at)| Some(((*at)?, *id))).min());
+                prop_assert_eq!(table.first_expiry_check(), model.iter().filter_map(|(id, at)| Some(((*at)?, *id))).min());
             }
         }
     }

@@ -68,7 +68,7 @@ impl UnindexedTopics {
         let Some((first, count)) = first_unindexed_and_count else { return Ok((by_id, names)) };
         if count > by_id.len() / 2 {
             let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
-            names.refill(by_id.len(), ids).map_err(TopicId::new)?;
+            names.rebuild(by_id.len(), ids).map_err(TopicId::new)?;
         } else {
             for topic in by_id.from(first) {
                 match names.get(&topic.name).map(TopicId::new) {
@@ -90,7 +90,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::tombstones::LastOffsets;
+    use super::super::tombstones::DeletedTopicPositions;
     use super::*;
     use crate::domain::{Pattern, Timestamp, TopicName};
 
@@ -106,7 +106,7 @@ mod tests {
                     name,
                     Arc::default(),
                     Timestamp::default(),
-                    LastOffsets::default(),
+                    DeletedTopicPositions::default(),
                 )),
                 None => topics.remove_range(&(TopicId::new(id)..TopicId::new(id + 1))),
             }

@@ -11,7 +11,8 @@ use super::{MEMBERS_PER_TOPIC_MAX, TopicRef};
 use crate::domain::TopicName;
 use crate::state::Machine;
 
-/// A topic with this many members is a large room. A shorter list is cheap enough to encode for each stream.
+/// A topic with this many members caches the encoding of its member list. A shorter list is cheap enough to encode for
+/// each stream.
 const LARGE_ROSTER_MEMBERS_MIN: usize = 32;
 
 /// The encoded chunks of one version of a member list. The first stream that needs them encodes them for all streams.

@@ -1,11 +1,12 @@
-//! Summaries of *forgotten* topics: deleted topics whose tombstones were dropped.
+//! Summaries of the deleted topics whose tombstones were dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::domain::{Pattern, Position, TopicName};
 
-/// How many summaries [`merge`] aims for. It may leave up to twice as many.
+/// The target number of name patterns that summarize dropped tombstones. [`merge_summaries`] may leave up to twice as
+/// many.
 const SUMMARIES_TARGET: usize = 2_000;
 
 /// How many colon-separated levels of a deleted topic's name are kept. Deeper levels become `**`, which bounds the work
@@ -13,22 +14,22 @@ const SUMMARIES_TARGET: usize = 2_000;
 const PATTERN_LEVELS_MAX: usize = 8;
 
 /// A pattern that replaces dropped tombstones, and an upper bound for the positions of their topics' messages.
-pub(in crate::state) type Summary = (Pattern, Position);
+pub(in crate::state) type TombstoneSummary = (Pattern, Position);
 
-/// Upper bounds for the positions in forgotten topics. A bound that is too high causes a false gap, so the summaries
-/// are as specific as their number allows. The part of the namespace with the most deletions loses precision first, so
-/// that one tenant's deletions don't cause false gaps for another.
+/// Upper bounds for the message positions of deleted topics whose tombstones were dropped. A bound that is too high
+/// causes a false gap, so the summaries are as specific as their number allows. The part of the namespace with the most
+/// deletions loses precision first, so that one tenant's deletions don't cause false gaps for another.
 #[derive(Debug, Default)]
 pub(in crate::state) struct DroppedTombstones {
     /// An upper bound for the positions of deleted messages that applies to every topic name. Before
     /// [`crate::state::FormatVersion::V9`], it is the only bound.
     pub(in crate::state) up_to: Position,
     /// Upper bounds for the positions of deleted messages, per pattern of topic names, sorted by pattern.
-    pub(in crate::state) summaries: Arc<Vec<Summary>>,
+    pub(in crate::state) summaries: Arc<Vec<TombstoneSummary>>,
 }
 
-/// A [`Summary`] whose pattern is split into levels.
-type SplitSummary<'a> = (Vec<&'a str>, Position);
+/// A [`TombstoneSummary`] whose pattern is split into levels.
+type SummaryByLevels<'a> = (Vec<&'a str>, Position);
 
 impl DroppedTombstones {
     /// Merges topics whose tombstones were dropped into the summaries. Each topic comes with the position of its last
@@ -39,8 +40,8 @@ impl DroppedTombstones {
             topics.iter().filter(|(_, last)| *last > self.up_to).map(|(name, last)| (pattern_levels(name), *last));
 
         let mut summaries = BTreeMap::new();
-        for (levels, last) in merge(old.chain(new).collect(), 0, SUMMARIES_TARGET) {
-            let known = summaries.entry(pattern(levels)).or_insert(last);
+        for (levels, last) in merge_summaries(old.chain(new).collect(), 0, SUMMARIES_TARGET) {
+            let known = summaries.entry(pattern_from_levels(levels)).or_insert(last);
             *known = last.max(*known);
         }
         self.summaries = Arc::new(summaries.into_iter().collect());
@@ -68,12 +69,12 @@ impl DroppedTombstones {
         self.position_bound(candidates.filter(|(other, _)| other.intersection(pattern).is_some()))
     }
 
-    fn position_bound<'a>(&self, summaries: impl Iterator<Item = &'a Summary>) -> Position {
+    fn position_bound<'a>(&self, summaries: impl Iterator<Item = &'a TombstoneSummary>) -> Position {
         summaries.map(|(_, last)| *last).fold(self.up_to, Position::max)
     }
 
     /// The summaries that may match `start`, which is either a topic name or a prefix of whole levels.
-    fn candidates<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a Summary> {
+    fn candidates<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a TombstoneSummary> {
         let is_prefix = start.is_empty() || start.ends_with(':');
         let same = self.starting_with(start.to_owned());
         let same = same.take_while(move |(pattern, _)| is_prefix || pattern.as_str() == start);
@@ -84,20 +85,20 @@ impl DroppedTombstones {
         same.chain(parents.flat_map(|parent| self.starting_with(format!("{parent}*"))))
     }
 
-    fn starting_with(&self, prefix: String) -> impl Iterator<Item = &Summary> {
+    fn starting_with(&self, prefix: String) -> impl Iterator<Item = &TombstoneSummary> {
         let first = self.summaries.partition_point(|(pattern, _)| pattern.as_str() < prefix.as_str());
         self.summaries.iter().skip(first).take_while(move |(pattern, _)| pattern.as_str().starts_with(&prefix))
     }
 }
 
-/// Generalizes patterns whose first `depth` levels are equal, until at most `patterns_max` patterns are left, or at
-/// most two.
-fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut patterns_max: usize) -> Vec<SplitSummary<'_>> {
+/// Generalizes patterns whose first `depth` levels are equal, until at most `patterns_max` patterns are left. Two may
+/// remain even if `patterns_max` is lower.
+fn merge_summaries(all: Vec<SummaryByLevels<'_>>, depth: usize, mut patterns_max: usize) -> Vec<SummaryByLevels<'_>> {
     if all.len() <= patterns_max {
         return all;
     }
 
-    let mut groups: BTreeMap<Option<&str>, Vec<SplitSummary<'_>>> = BTreeMap::new();
+    let mut groups: BTreeMap<Option<&str>, Vec<SummaryByLevels<'_>>> = BTreeMap::new();
     for (levels, last) in all {
         groups.entry(levels.get(depth).copied()).or_default().push((levels, last));
     }
@@ -136,7 +137,7 @@ fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut patterns_max: usize) -> V
         patterns_max -= share;
         match level {
             None | Some("**") => merged.extend(merge_into_one_pattern(group, depth, level)),
-            Some(_) => merged.extend(merge(group, depth + 1, share)),
+            Some(_) => merged.extend(merge_summaries(group, depth + 1, share)),
         }
     }
     merged
@@ -144,20 +145,20 @@ fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut patterns_max: usize) -> V
 
 /// Merges a group into one pattern, which consists of the first `depth` levels followed by `rest`.
 fn merge_into_one_pattern<'a>(
-    group: Vec<SplitSummary<'a>>,
+    group: Vec<SummaryByLevels<'a>>,
     depth: usize,
     rest: Option<&'a str>,
-) -> Option<SplitSummary<'a>> {
+) -> Option<SummaryByLevels<'a>> {
     let last = highest_position(&group);
     let (levels, _) = group.into_iter().next()?;
     Some((levels.into_iter().take(depth).chain(rest).collect(), last))
 }
 
-fn highest_position(group: &[SplitSummary<'_>]) -> Position {
+fn highest_position(group: &[SummaryByLevels<'_>]) -> Position {
     group.iter().map(|(_, last)| *last).max().unwrap_or_default()
 }
 
-/// The levels of a pattern that matches the name.
+/// Converts a topic name into the colon-separated levels of a pattern that matches it.
 fn pattern_levels(name: &TopicName) -> Vec<&str> {
     let mut levels = name.levels().map(|level| if level.contains('*') { "*" } else { level });
     let first: Vec<_> = levels.by_ref().take(PATTERN_LEVELS_MAX).collect();
@@ -165,7 +166,7 @@ fn pattern_levels(name: &TopicName) -> Vec<&str> {
 }
 
 /// Joins levels into a pattern. If wildcards have made the text too long, the last levels are replaced with `**`.
-fn pattern(mut levels: Vec<&str>) -> Pattern {
+fn pattern_from_levels(mut levels: Vec<&str>) -> Pattern {
     loop {
         match Pattern::parse(&levels.join(":")) {
             Ok(pattern) => return pattern,

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use crate::domain::{Position, Timestamp};
 use crate::state::TOMBSTONES_MAX;
 
-/// Beyond this many entries, the older half is thinned out. Times thus stay exact for all tombstones, and get coarser
-/// with age.
+/// When more publish times than this are recorded, the older half is thinned out. Times thus stay exact for all
+/// tombstones, and get coarser with age.
 const PUBLISH_TIMES_MAX: usize = 3 * TOMBSTONES_MAX;
 
 #[derive(Debug, Default)]

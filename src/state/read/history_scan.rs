@@ -1,11 +1,11 @@
-//! Finds out, in steps, what a stream has to read and what it has missed.
+//! Scans a stream's topics incrementally for the messages that it has to read and those that it has missed.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::gap::LossCounters;
-use super::history::before;
+use super::history::cursor_before;
 use crate::domain::{Position, Selection, Timestamp, TopicName};
 use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::{Gap, Machine, Missed, Search, UnreadMessages};
@@ -36,7 +36,7 @@ pub(crate) struct HistoryScanContext {
 
 /// An incremental scan of a stream's topics that finds their unread messages and gaps. Log entries may be applied
 /// between its steps, and may remove messages from a topic that was already visited. Such a loss is noticed when the
-/// topic's [`UnreadMessages`] message turns out to be missing, or by the next scan.
+/// topic's next [unread message](UnreadMessages) turns out to be missing, or by the next scan.
 #[derive(Debug)]
 pub(crate) struct HistoryScan {
     selection: Arc<Selection>,
@@ -60,7 +60,8 @@ pub(crate) struct HistoryScanResult {
     pub(crate) first_readable: Option<Position>,
     pub(crate) unread: UnreadMessages,
     pub(crate) gaps: InTopicCreationOrder<(TopicName, Gap)>,
-    /// Whether a pattern may have matched a deleted topic with missed messages, whose name is forgotten.
+    /// Whether a pattern may have matched a deleted topic with missed messages, whose name is unknown because its
+    /// tombstone was dropped.
     pub(crate) has_unnamed_gap: bool,
     /// The topics whose history is incomplete, because they have evicted messages, or have ended and expired. Only
     /// [`WantedMessages::Retained`] fills this.
@@ -125,12 +126,12 @@ impl HistoryScan {
             }
         }
 
-        let checks_forgotten = match *wanted {
+        let checks_dropped_tombstones = match *wanted {
             WantedMessages::After(_) | WantedMessages::Since(_) => true,
             WantedMessages::Rest(_, earlier) => machine.may_have_dropped_tombstones_since(earlier.started_at),
             WantedMessages::Retained | WantedMessages::Tail(_) => false,
         };
-        if checks_forgotten {
+        if checks_dropped_tombstones {
             // Look for gaps in deleted topics whose tombstones were dropped. This follows the search for topics,
             // because more tombstones may be dropped while it runs.
             let mut work = 0;
@@ -138,7 +139,7 @@ impl HistoryScan {
                 if work >= Search::NAMES_PER_STEP {
                     return ControlFlow::Continue(work);
                 }
-                let last = machine.tombstones.forgotten.last_position_for_pattern(pattern, &mut work);
+                let last = machine.tombstones.dropped.last_position_for_pattern(pattern, &mut work);
                 found.last_deleted_position = found.last_deleted_position.max(last);
                 *patterns_checked_for_gaps += 1;
             }
@@ -198,7 +199,7 @@ impl HistoryScanResult {
             WantedMessages::After(cursor) | WantedMessages::Rest(cursor, _) => Search::resuming(patterns, cursor),
             WantedMessages::Since(time) => {
                 self.last_position_before_start_time =
-                    machine.timeline.last_before(time).max(machine.deleted_messages.last_before(time));
+                    machine.timeline.last_before(time).max(machine.deleted_message_times.last_before(time));
                 Search::resuming(patterns, self.last_position_before_start_time)
             }
             WantedMessages::Retained | WantedMessages::Tail(_) => Search::new(patterns),
@@ -250,17 +251,18 @@ impl HistoryScanResult {
         let Some(next) = next.map(|meta| meta.position) else { return };
         self.first_readable = Some(self.first_readable.map_or(next, |first| first.min(next)));
         if next <= up_to {
-            self.start_after = self.start_after.min(before(next));
+            self.start_after = self.start_after.min(cursor_before(next));
             self.unread.push(next, name.clone());
         }
     }
 
     fn narrow_start_by_time(&mut self, machine: &Machine, name: &TopicName, topic: Option<&Topic>, time: Timestamp) {
-        self.last_deleted_position = self.last_deleted_position.max(machine.deleted_offsets(name, topic).last_position);
+        self.last_deleted_position =
+            self.last_deleted_position.max(machine.deleted_topic_positions(name, topic).last_position);
         let Some(topic) = topic else { return };
         self.last_position_before_start_time = self.last_position_before_start_time.max(topic.last_before(time));
         self.start_after =
-            topic.first_since(time).map_or(self.start_after, |first| self.start_after.min(before(first)));
+            topic.first_since(time).map_or(self.start_after, |first| self.start_after.min(cursor_before(first)));
     }
 
     /// Moves the stream's start back before any deleted messages that may date from `time` or later, so that they are
@@ -271,7 +273,7 @@ impl HistoryScanResult {
         // The publish times of topics that were deleted before the last restore are unknown. Positions are ordered by
         // time, so other topics' messages can bound them. The oldest topics tend to have the most messages.
         if self.last_position_before_start_time < self.last_deleted_position
-            && time <= machine.deleted_messages.unknown_up_to
+            && time <= machine.deleted_message_times.unknown_up_to
         {
             for topic in machine.topics.all().take(Search::NAMES_PER_STEP) {
                 self.last_position_before_start_time =
