@@ -156,11 +156,11 @@ impl Drop for WaitingCallers {
 }
 
 /// Yields to the scheduler until a yield adds no request, or until the batch is large enough if all requests have
-/// `first_request_bytes`. Clients that were answered together send their next requests together, and without this the first one
-/// would get a batch of its own. Uses no timer, and hardly delays a single request.
+/// `first_request_bytes`. Clients that were answered together send their next requests together, and without this the
+/// first one would get a batch of its own. Uses no timer, and hardly delays a single request.
 ///
-/// Measured with 64 publishers. One node: 35 commands in an entry instead of 15, and a third less CPU time for each. Three
-/// nodes, batches that followers forward to the leader: 22 commands instead of 14.
+/// Measured with 64 publishers. One node: 35 commands in an entry instead of 15, and a third less CPU time for each.
+/// Three nodes, batches that followers forward to the leader: 22 commands instead of 14.
 pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_request_bytes: usize) {
     let mut waiting = queue.len();
     for _ in 0..COALESCE_YIELDS_MAX {

@@ -1,9 +1,10 @@
 //! Detects that the leader's log contradicts the entries that this node has applied.
 //!
-//! Raft rules that out, unless disks lose what they have acknowledged. That happens when volumes are restored from snapshots of
-//! different ages: a majority with older data commits new entries in place of those that only this node still has. openraft assumes
-//! that committed entries match, and would continue this node's history with the rest of the leader's. So each request is checked
-//! before openraft sees it, and after a contradiction openraft sees no more of them.
+//! Raft rules that out, unless disks lose what they have acknowledged. That happens when volumes are restored from
+//! snapshots of different ages: a majority with older data commits new entries in place of those that only this node
+//! still has. openraft assumes that committed entries match, and would continue this node's history with the rest of
+//! the leader's. So each request is checked before openraft sees it, and after a contradiction openraft sees no more of
+//! them.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
@@ -35,7 +36,7 @@ impl Consensus {
 
     /// Checks whether a leader's append request contradicts the applied entries. Returns `true` if openraft may handle
     /// it.
-    pub(super) async fn admits_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    pub(super) async fn is_append_consistent(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         if let Some(own) = self.local_history()
             && self.is_contradicted_by(own, request).await
         {
@@ -44,8 +45,8 @@ impl Consensus {
         !self.has_diverged()
     }
 
-    /// Checks a snapshot, and returns whether it may replace this node's data.
-    pub(super) fn admits_snapshot(&self, request: &InstallSnapshot) -> bool {
+    /// Checks whether a snapshot contradicts the applied entries. Returns `true` if it may replace this node's data.
+    pub(super) fn is_snapshot_consistent(&self, request: &InstallSnapshot) -> bool {
         let mut committed = request.term_starts.iter().chain(&request.offer.meta.last_log_id);
         if let Some(own) = self.local_history()
             && own.is_up_to_date_leader(request.vote)
@@ -82,11 +83,11 @@ impl Consensus {
             return true;
         }
 
-        // Both histories may have used the same term, and then only the contents of their entries differ. It is enough to
-        // compare one entry, since each proposal has a timestamp.
+        // Both histories may have used the same term, and then only the contents of their entries differ. It is enough
+        // to compare one entry, since each proposal has a timestamp.
         let last_applied = request.entries.iter().rfind(|entry| entry.log_id.index <= own.applied.index);
         let Some(theirs) = last_applied.or(request.entries.first()) else { return false };
-        match self.own_entry(own, theirs.log_id.index).await {
+        match self.read_local_entry(own, theirs.log_id.index).await {
             Some(ours) if ours.log_id == theirs.log_id => ours.payload != theirs.payload,
             Some(_) => self.conflicts_with_applied(own, theirs.log_id).await,
             None => false,
@@ -104,13 +105,13 @@ impl Consensus {
 
         // The local log counts as evidence only if it has the last applied entry. Just after a snapshot was installed,
         // it may still hold entries that were never committed.
-        let last_applied = self.own_entry(own, own.applied.index).await;
+        let last_applied = self.read_local_entry(own, own.applied.index).await;
         let is_log_applied = last_applied.is_some_and(|entry| entry.log_id == own.applied);
-        is_log_applied && self.own_entry(own, id.index).await.is_some_and(|entry| entry.log_id != id)
+        is_log_applied && self.read_local_entry(own, id.index).await.is_some_and(|entry| entry.log_id != id)
     }
 
     /// Reads an entry, if the log has it. Normal replication sends only new entries, and so causes no read.
-    async fn own_entry(&self, own: LocalHistory, index: u64) -> Option<RaftEntry> {
+    async fn read_local_entry(&self, own: LocalHistory, index: u64) -> Option<RaftEntry> {
         if Some(index) > own.last_index {
             return None;
         }
@@ -133,7 +134,8 @@ impl Consensus {
 }
 
 impl LocalHistory {
-    /// Whether a leader is recent enough that its log must have all the applied entries (Leader Completeness, Raft, section 5.4).
+    /// Whether a leader is recent enough that its log must have all the applied entries (Leader Completeness, Raft,
+    /// section 5.4).
     fn is_up_to_date_leader(self, leader: Vote) -> bool {
         // A node that has fetched a snapshot during its start may have applied entries of a later term than its own.
         leader.leader_id.term >= self.term.max(self.applied.leader_id.term)

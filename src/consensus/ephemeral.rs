@@ -1,4 +1,5 @@
-//! How ephemeral nodes leave the membership: when they ask to, or when they stay silent. No other node leaves in these ways.
+//! How ephemeral nodes leave the membership: when they ask to, or when they stay silent. No other node leaves in these
+//! ways.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::domain::NodeId;
 
 /// How long a node must have been the leader before it removes a silent node. Until then, the silence may mean that the
 /// leader itself was cut off.
-const LEADERSHIP_BEFORE_REMOVALS: Duration = Duration::from_secs(10);
+const LEADER_TENURE_BEFORE_NODE_REMOVAL: Duration = Duration::from_secs(10);
 
 /// How long a request to leave waits for earlier membership changes. Dozens of nodes may leave at once, and each change
 /// may need a flush on a slow disk.
@@ -56,7 +57,7 @@ impl SilentNodeTracker {
         self.last_heard_at = ephemeral.map(|(node, _)| last_heard_at(*node)).collect();
 
         let has_led_long_enough =
-            self.leading_since.is_some_and(|since| now - since >= self.timeout.min(LEADERSHIP_BEFORE_REMOVALS));
+            self.leading_since.is_some_and(|since| now - since >= self.timeout.min(LEADER_TENURE_BEFORE_NODE_REMOVAL));
         self.last_heard_at
             .iter()
             .filter(|(_, at)| has_led_long_enough && now - **at >= self.timeout)
@@ -135,8 +136,8 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(300);
 
-    /// Node 1 observes a silent voter, a silent learner, the silent ephemeral node 4, and one that responds. Returns after how
-    /// many seconds it removes nodes, and which.
+    /// Node 1 observes a silent voter, a silent learner, the silent ephemeral node 4, and one that responds. Returns
+    /// after how many seconds it removes nodes, and which.
     async fn first_removal(absences: &mut SilentNodeTracker, leads_from: u64) -> (u64, Vec<u64>) {
         let kinds = [NodeKind::Voter, NodeKind::Voter, NodeKind::Learner, NodeKind::Ephemeral, NodeKind::Ephemeral];
         let nodes = (1..).map(NodeId::new).zip(kinds.map(|kind| RaftNode { kind, ..RaftNode::default() }));

@@ -16,8 +16,8 @@ use super::timing::runtime::RaftInstant;
 use super::types::{ClusterNode, Metrics, Raft, TypeConfig};
 use crate::domain::NodeId;
 
-/// Timeout for one round trip to a majority and the flush of a vote, [scaled up on a slow network](super::timing::runtime). If
-/// it takes longer, the cluster isn't healthy.
+/// Timeout for one round trip to a majority and the flush of a vote,
+/// [scaled up on a slow network](super::timing::runtime). If it takes longer, the cluster isn't healthy.
 pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a leadership transfer waits for the next leader to receive the remaining entries. It allows for a few
@@ -78,8 +78,8 @@ impl Consensus {
         Leadership::from(&*self.inner.raft.metrics().borrow_watched())
     }
 
-    /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an append, or,
-    /// if this node is the leader, a majority has responded.
+    /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an
+    /// append, or, if this node is the leader, a majority has responded.
     #[must_use]
     pub fn has_leader_contact(&self) -> bool {
         self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
@@ -103,12 +103,14 @@ impl Consensus {
         member == self.inner.node || last_ack.is_some_and(|at| at.into_inner().elapsed() < age)
     }
 
-    /// How long a node may be silent before it counts as unreachable; [scaled up on a slow network](super::timing::runtime).
+    /// How long a node may be silent before it counts as unreachable;
+    /// [scaled up on a slow network](super::timing::runtime).
     pub(super) fn contact_timeout(&self) -> Duration {
         self.inner.timing.election_max * 2
     }
 
-    /// Waits until `done` returns true; it is called after each change. `false` if consensus has ended first.
+    /// Waits until `done` returns true. It is called after each change of Raft's state. Returns `false` if consensus
+    /// has ended first.
     pub async fn wait(&self, mut done: impl FnMut(&Leadership) -> bool) -> bool {
         let mut metrics = self.inner.raft.metrics();
         loop {
@@ -121,8 +123,8 @@ impl Consensus {
         }
     }
 
-    /// Waits until the leader or the term is not the `known` one, or consensus has ended. Unlike [`Self::wait`], it isn't woken
-    /// by each entry.
+    /// Waits until the leader or the term is not the `known` one, or consensus has ended. Unlike [`Self::wait`], it
+    /// isn't woken by each entry.
     pub(crate) async fn leadership_changed(&self, known: &Leadership) -> bool {
         let differs = |leader, term| (leader, term) != (known.leader, known.term);
         let _ = self.inner.leader_and_term.clone().wait_for(|(leader, term)| differs(*leader, *term)).await;
@@ -194,8 +196,8 @@ impl Consensus {
         timeout(SUCCESSOR_CATCH_UP_TIMEOUT, caught_up).await.ok()?
     }
 
-    /// Transfers leadership, and waits until another node is the leader. This node proposes nothing more in its term. If
-    /// `successor` fails to take over, there is an ordinary election.
+    /// Transfers leadership, and waits until another node is the leader. This node proposes nothing more in its term.
+    /// If `successor` fails to take over, there is an ordinary election.
     pub(super) async fn transfer_to(
         &self,
         successor: NodeId,
@@ -233,14 +235,14 @@ impl Consensus {
     }
 
     /// Whether the leader of a term has stepped down voluntarily.
-    pub(crate) fn was_transferred(&self, term: u64) -> bool {
+    pub(crate) fn term_ended_with_transfer(&self, term: u64) -> bool {
         self.inner.last_leadership_transfer_term.load(Ordering::Relaxed) == term
     }
 
     /// Whether the leader of the previous term has stepped down voluntarily.
     pub(crate) fn term_began_with_transfer(&self) -> bool {
         let term = self.leadership().term;
-        term > 1 && self.was_transferred(term - 1)
+        term > 1 && self.term_ended_with_transfer(term - 1)
     }
 
     /// The responsive voter with the longest log, other than this node. `None` unless this node is the leader.

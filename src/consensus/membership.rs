@@ -1,8 +1,8 @@
 //! The cluster's membership: joining, and becoming a voter.
 //!
-//! A node joins in three idempotent steps: it gets an id, which it saves before anything else; it announces its addresses,
-//! and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer than
-//! [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
+//! A node joins in three idempotent steps: it gets an id, which it saves before anything else; it announces its
+//! addresses, and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer
+//! than [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
 //!
 //! A node that has caught up replaces its *predecessors*: older members with the same address, whose disks were lost.
 //! It replaces a voter only by becoming a voter itself. An ephemeral node replaces only other ephemeral nodes, since a
@@ -89,8 +89,8 @@ impl Consensus {
     /// Records the addresses of a node; one that isn't a member yet becomes a learner. A former member is told to stop
     /// ([`Expelled`]).
     ///
-    /// Only the leader changes the membership. Without one, each node records the new address locally: all of them may
-    /// have moved, and a leader needs their votes.
+    /// Only the leader changes the membership. While there is no leader, each node records the new address locally. All
+    /// nodes may have moved, and they must reach each other to elect a leader.
     pub(crate) async fn announce(&self, announce: Announce) -> AnnounceReply {
         let Announce { node, mut member } = announce;
         if self.was_removed(node) {
@@ -155,7 +155,7 @@ impl Consensus {
                 self.inner.peers.forget_announced_addresses();
             }
 
-            let next = next_change(&metrics.borrow_watched());
+            let next = next_membership_change(&metrics.borrow_watched());
             if let Some((description, change)) = next
                 && matches!(self.change_members(change).await, MembershipChangeOutcome::Done)
             {
@@ -202,7 +202,7 @@ impl Consensus {
     }
 
     /// Whether this node is to become a voter, and the change that makes it one is not yet committed and complete.
-    pub(crate) fn awaits_vote(&self) -> bool {
+    pub(crate) fn is_becoming_voter(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.committed_membership_config.membership();
@@ -290,8 +290,9 @@ pub(super) async fn find_duplicate_process(peers: &Peers, node: NodeId, before: 
 }
 
 /// Whether a learner has moved to an address at which another member is still listed. The move must wait until that
-/// member has announced its own new address, because the learner could otherwise [replace](older_members_at_same_address) it. Ephemeral
-/// nodes are exempt: they replace no permanent member, and simply rejoin if they are replaced.
+/// member has announced its own new address, because the learner could otherwise
+/// [replace](older_members_at_same_address) it. Ephemeral nodes are exempt: they replace no permanent member, and
+/// simply rejoin if they are replaced.
 fn learner_address_conflicts(members: &Membership, node: NodeId, now: &RaftNode) -> bool {
     let is_permanent = |member: &RaftNode| member.kind != NodeKind::Ephemeral;
     members.non_write_voter_ids().any(|learner| learner == node)
@@ -299,8 +300,8 @@ fn learner_address_conflicts(members: &Membership, node: NodeId, now: &RaftNode)
         && members.nodes().any(|(other, member)| *other != node && is_permanent(member) && member.peer == now.peer)
 }
 
-/// The next change to make, if this node is the leader and no other change is in progress.
-pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<NodeId, RaftNode>)> {
+/// The next membership change to make, if this node is the leader and no other change is in progress.
+pub(super) fn next_membership_change(metrics: &Metrics) -> Option<(String, ChangeMembers<NodeId, RaftNode>)> {
     let replication = metrics.replication.as_ref()?;
     let last = metrics.last_log_index?;
     if metrics.membership_config != metrics.committed_membership_config {
@@ -345,8 +346,8 @@ fn awaits_promotion(node: NodeId, membership: &Membership, leader: Option<NodeId
         && promotion_changes(node, membership, leader).is_some()
 }
 
-/// The changes that promote a learner to voter and remove the [`older_members_at_same_address`]. Returns `None` if there would be more
-/// than [`VOTERS_MAX`] voters.
+/// The changes that promote a learner to voter and remove the [`older_members_at_same_address`]. Returns `None` if
+/// there would be more than [`VOTERS_MAX`] voters.
 pub(super) fn promotion_changes(
     learner: NodeId,
     membership: &Membership,
@@ -425,7 +426,7 @@ mod tests {
         metrics.last_log_index = Some(1_000);
         let matched = nodes.map(|(node, _, matched)| (NodeId::new(node), Some(log_id(matched))));
         metrics.replication = Some(matched.into());
-        next_change(&metrics).map(|(_, change)| change)
+        next_membership_change(&metrics).map(|(_, change)| change)
     }
 
     #[test]

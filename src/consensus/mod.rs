@@ -1,7 +1,7 @@
 //! Consensus: totally orders log entries, and persists them on a majority before any client sees them.
 //!
-//! The only module that uses openraft. It connects the log and the store ([`storage`](crate::storage)), the state machine
-//! ([`state`](crate::state)) and the broker, and gives the layer above a small API: propose commands, read the
+//! The only module that uses openraft. It connects the log and the store ([`storage`](crate::storage)), the state
+//! machine ([`state`](crate::state)) and the broker, and gives the layer above a small API: propose commands, read the
 //! [`Replica`], follow the leadership.
 //!
 //! ```text
@@ -13,8 +13,8 @@
 //!
 //! Invariants:
 //! - A proposal is answered only when a majority of the voters has flushed it and this node has applied it.
-//! - Applying does no I/O. What is applied but not yet in the store is in the log, which is never purged beyond the last
-//!   checkpoint. Applying waits for a checkpoint only if the store can't keep up, to bound memory.
+//! - Applying does no I/O. What is applied but not yet in the store is in the log, which is never purged beyond the
+//!   last checkpoint. Applying waits for a checkpoint only if the store can't keep up, to bound memory.
 //! - This module doesn't read commands, and its clock never decides their outcome.
 
 mod admin_command;
@@ -371,7 +371,7 @@ impl Consensus {
         self.inner.node
     }
 
-    /// This node, as the others know it.
+    /// This node's addresses, as the other nodes know them.
     #[must_use]
     pub fn member(&self) -> &ClusterNode {
         &self.inner.member

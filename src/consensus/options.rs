@@ -77,8 +77,8 @@ pub(super) fn config(cluster: Uuid, timing: Timing) -> Result<Config, openraft::
         max_in_snapshot_log_to_keep: u64::MAX,
         // This limits the number of entries in an append request. `LogStorage` limits their total size.
         max_payload_entries: 4096,
-        // A member that was restored from a copy has fewer entries than it acknowledged. The leader sends them again. Without
-        // this, the leader would stop (or, in a release build, never reach that member again).
+        // A member that was restored from a copy has fewer entries than it acknowledged. The leader sends them again.
+        // Without this, the leader would stop (or, in a release build, never reach that member again).
         allow_log_reversion: Some(true),
         // A leader that restarts needs a new election, which tells it what was committed.
         enable_leader_restore: Some(false),

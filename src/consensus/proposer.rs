@@ -63,7 +63,7 @@ impl Proposer {
                 if !is_leader_after_term(&raft, resigned_term.load(Ordering::Relaxed)) {
                     return Err(ProposeError::NotLeader);
                 }
-                write(&raft, Proposal(encoded_entry), term).await
+                append_and_apply(&raft, Proposal(encoded_entry), term).await
             }
         };
 
@@ -81,8 +81,8 @@ impl Proposer {
         self.resigned_term.store(term, Ordering::Relaxed);
     }
 
-    /// Proposes commands, in one entry and in this order, and waits until they are applied here. If there is a `term`, they
-    /// are rejected in any other term.
+    /// Proposes commands, in one entry and in this order, and waits until they are applied here. If there is a `term`,
+    /// they are rejected in any other term.
     pub(super) async fn propose(
         &self,
         commands: Vec<EncodedCommand>,
@@ -109,8 +109,9 @@ fn is_leader_after_term(raft: &Raft, term: u64) -> bool {
     metrics.current_leader == Some(metrics.id) && metrics.current_term > term
 }
 
-/// Appends an entry, and waits until it is applied. Raft itself checks the `term`, since it may change while the entry is queued.
-async fn write(raft: &Raft, proposal: Proposal, term: Option<u64>) -> Result<Proposed, ProposeError> {
+/// Appends an entry, and waits until it is applied. Raft itself checks the `term`, since it may change while the entry
+/// is queued.
+async fn append_and_apply(raft: &Raft, proposal: Proposal, term: Option<u64>) -> Result<Proposed, ProposeError> {
     let (responder, response) = ProgressResponder::complete_only();
     let mut request = raft.write(proposal).responder(responder);
     if let Some(term) = term {

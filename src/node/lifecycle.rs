@@ -178,7 +178,7 @@ async fn watch_leadership(
 fn leader_change_reason(consensus: &Consensus, leader: NodeId, term: u64) -> Option<&'static str> {
     let is_voter =
         consensus.members_with_roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
-    if consensus.was_transferred(term) {
+    if consensus.term_ended_with_transfer(term) {
         Some("handed it over")
     } else if leader == consensus.node() {
         Some("lost contact with the majority")

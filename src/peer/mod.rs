@@ -101,7 +101,7 @@ impl Service {
     async fn serve(&self, mut connection: Connection, endpoint: &Endpoint) {
         let channel = connection.hello().channel();
         debug!(peer = %connection.address(), ?channel, "peer connected");
-        let mut appends = self.consensus.appends();
+        let mut appends = self.consensus.new_append_pipeline();
         let workers = Arc::new(Semaphore::new(REQUESTS_MAX));
         let registration = self.forwarders.register(connection.hello());
 

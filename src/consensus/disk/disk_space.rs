@@ -20,7 +20,7 @@ use crate::consensus::Consensus;
 
 /// The duration of a write after which the disk counts as stalled. With default settings, publishes have timed out by
 /// then.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+const STALLED_WRITE_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// How often the node checks whether its disk is full or stalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -91,7 +91,7 @@ impl DiskSpace {
     }
 
     /// Estimates the free space that is needed to fetch and import a snapshot of `bytes`.
-    pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
+    pub(super) fn space_needed_for_snapshot(&self, bytes: u64) -> u64 {
         let oversized_snapshot =
             self.oversized_snapshot.borrow().filter(|snapshot| snapshot.rejected_at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
         let needed_bytes =
@@ -129,14 +129,14 @@ impl Consensus {
     /// Whether this node can't catch up, because its log, a checkpoint or a snapshot doesn't fit.
     pub(crate) fn is_out_of_space(&self) -> bool {
         let space = self.inner.replica.disk_space();
-        let lacks_room = |bytes| space.free_space().free_bytes < space.needed_for_snapshot(bytes);
+        let lacks_room = |bytes| space.free_space().free_bytes < space.space_needed_for_snapshot(bytes);
         self.is_disk_full()
             || space.refused_snapshot().is_some_and(lacks_room) && self.inner.snapshot_install_lock.try_lock().is_ok()
     }
 
     /// Whether a write to the Raft log has been in progress for so long that the disk counts as stalled.
     pub(crate) fn is_disk_stalled(&self) -> bool {
-        self.inner.log.current_write_duration() >= STALLED_AFTER
+        self.inner.log.current_write_duration() >= STALLED_WRITE_THRESHOLD
     }
 
     /// Whether the log can't flush at present, because the disk is full or stalled.

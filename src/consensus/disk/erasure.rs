@@ -7,13 +7,13 @@ use crate::consensus::Consensus;
 
 /// An extra delay before erasure counts as overdue. It avoids false alarms on a busy machine if the time limit is only
 /// seconds.
-const TOLERATED_DELAY: Duration = Duration::from_secs(5);
+const OVERDUE_MARGIN: Duration = Duration::from_secs(5);
 
 /// The time limit for erasing deleted data, and when this node was started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Erasure {
     pub(in crate::consensus) within: Duration,
-    started: Instant,
+    node_started_at: Instant,
 }
 
 /// What keeps deleted messages on disk for too long.
@@ -30,12 +30,12 @@ pub(crate) enum ErasureObstacle {
 
 impl Erasure {
     pub(crate) fn new(within: Duration) -> Self {
-        Self { within, started: Instant::now() }
+        Self { within, node_started_at: Instant::now() }
     }
 
     fn is_overdue(self, since: Option<Instant>) -> bool {
-        let time_to_erase = self.within / 4 + TOLERATED_DELAY;
-        self.started.elapsed() > time_to_erase
+        let time_to_erase = self.within / 4 + OVERDUE_MARGIN;
+        self.node_started_at.elapsed() > time_to_erase
             && since.is_some_and(|since| since.elapsed().saturating_sub(time_to_erase) > self.within / 2)
     }
 }

@@ -18,8 +18,8 @@ use crate::state::eviction::OmittedRecords;
 use crate::storage::{FrozenRows, StoreError, VirtualExport};
 use crate::task;
 
-/// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages that
-/// were deleted after it keep their disk space.
+/// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages
+/// that were deleted after it keep their disk space.
 const UNREAD_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
 
 /// The snapshots that other nodes are reading, oldest first. Cheap to clone.
@@ -107,8 +107,8 @@ impl SnapshotExports {
         self.has_transfers() || *self.catch_up_until.lock().expect(NOT_POISONED) > Some(Instant::now())
     }
 
-    /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an interrupted
-    /// transfer can resume.
+    /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an
+    /// interrupted transfer can resume.
     pub(in crate::consensus) fn current(&self) -> Option<SnapshotMeta> {
         self.lock().last().filter(|newest| self.is_contiguous_with_log(newest)).map(|newest| newest.offer.meta.clone())
     }
@@ -120,7 +120,7 @@ impl SnapshotExports {
     }
 
     /// Forgets the snapshots that nobody reads any more, and those that hold more than `bytes_max` of segments.
-    pub(super) fn remove_unwanted(&self, bytes_max: u64) {
+    pub(super) fn remove_unread_or_oversized(&self, bytes_max: u64) {
         // An unread snapshot is kept while a transfer is in progress: the follower may still be busy with the snapshot
         // of an earlier attempt, which can take minutes.
         let is_awaited =
@@ -232,7 +232,7 @@ impl SnapshotExports {
 const NOT_POISONED: &str = "nothing panics under these locks";
 
 /// Exports the last checkpoint. The export doesn't block later checkpoints.
-/// A backup names its `cluster`, and a snapshot doesn't.
+/// `cluster` is the cluster id to record in a backup, or `None` for a snapshot.
 pub(in crate::consensus) async fn export(
     replica: &Replica,
     cluster: Option<Uuid>,
@@ -307,7 +307,7 @@ mod tests {
         let exports = SnapshotExports::default();
         let pass = async |minutes: u64| {
             advance(Duration::from_secs(60 * minutes)).await;
-            exports.remove_unwanted(u64::MAX);
+            exports.remove_unread_or_oversized(u64::MAX);
         };
         let transfer = exports.begin_transfer();
         let digest = exports.offer(&replica, applied).await.expect("exported").digest;

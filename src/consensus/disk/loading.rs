@@ -26,7 +26,7 @@ pub(super) fn open<E: From<StoreError>>(
 }
 
 /// Loads the state from an open store, and reuses the memory of `reusable_topics`. For messages, it reads only the
-/// rows' summaries.
+/// index entries that summarize each row, and no payloads.
 pub(super) fn load(store: &Store, reusable_topics: UnindexedTopics) -> LoadResult {
     let mut builder = MachineBuilder::reusing(reusable_topics);
 

@@ -97,11 +97,11 @@ pub(super) fn validate_backup(
     Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))
 }
 
-/// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former voter.
-/// Blocks.
+/// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former
+/// voter. Blocks.
 ///
 /// # Errors
-/// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
+/// The backup is [invalid](inspect_backup), in which case nothing was written, or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
     let (summary, checkpoint_meta, applied) = validate_backup(backup, |_| {})?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
@@ -125,7 +125,7 @@ pub fn force_new_cluster(
     node: NodeId,
     before_write: impl FnOnce() -> io::Result<()>,
 ) -> Result<Option<RecoveryPoint>, NewClusterError> {
-    let purged: Option<LogId> = recovery::purged(log).map_err(io_error)?;
+    let purged: Option<LogId> = recovery::last_purged_id(log).map_err(io_error)?;
     let hole = NewClusterError::Hole { first: log.state().first };
     if purged.is_some() && Store::is_blank(state_dir) {
         return Err(hole);

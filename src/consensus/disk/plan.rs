@@ -7,9 +7,12 @@
 //! | part | for |
 //! |---|---|
 //! | 1/8 | a checkpoint records the deletion in the store, and the log closes the segment with the message |
-//! | 1/2 | waiting: most segments become empty meanwhile, followers catch up from the log, and a segment that keeps losing rows is rewritten only twice within the limit |
+//! | 1/2 | waiting |
 //! | 1/4 | purging the log, and sweeping the store at a steady pace |
-//! | 1/8 | reserve: erasing is reported as [overdue](super::erasure) before the bound has passed |
+//! | 1/8 | reserve: erasing is reported as [overdue](super::erasure) before the limit has passed |
+//!
+//! During the wait, most segments become empty, and followers catch up from the log. The wait also means that a segment
+//! that keeps losing rows is rewritten only twice within the limit.
 
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ use super::checkpoint::CheckpointOptions;
 /// the whole Raft log can be purged. By then, followers have the entries that were published before.
 const DISK_SHORTAGE_BEFORE_FULL_PURGE: Duration = Duration::from_secs(2);
 
-/// A checkpoint is due when it would take this fraction of the free space, so that it still fits when it is late.
+/// A checkpoint is due when it would take the free space divided by this number, so that it still fits when it is late.
 const FREE_SPACE_TO_CHECKPOINT_RATIO: u64 = 4;
 
 /// The minimum time for which a snapshot is kept, so that a follower can begin to read it even if `--erase-within` is
@@ -89,7 +92,7 @@ pub(super) struct PendingChanges {
 pub(super) struct MaintenanceAges {
     /// The time within which deleted data must be erased from all files (`--erase-within`).
     pub(super) erase_within: Duration,
-    pub(super) checkpoint: Duration,
+    pub(super) since_checkpoint: Duration,
     pub(super) newest_log_segment: Duration,
     /// The last entry of the log segments that were closed more than half of `--erase-within` ago, and are therefore
     /// due to be purged.
@@ -165,7 +168,7 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
             || pending.rows >= disk.limits.rows
             || pending.bytes >= disk.free_space.free_bytes / FREE_SPACE_TO_CHECKPOINT_RATIO
             || (pending.freed_bytes > 0 && is_low)
-            || ages.checkpoint >= disk.limits.interval.min(delay_max)
+            || ages.since_checkpoint >= disk.limits.interval.min(delay_max)
     };
 
     let (age, why) = if is_low {
@@ -240,7 +243,8 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    /// For a store of 100 MiB and a bound of 800 s, with a follower that has entry 5, and a silent one that has entry 3.
+    /// For a store of 100 MiB and a bound of 800 s, with a follower that has entry 5, and a silent one that has entry
+    /// 3.
     fn plan_for(given: &[Given]) -> Vec<MaintenanceStep> {
         let mut case = Case::default();
         (case.disk.store_bytes, case.disk.log_bytes, case.ages.erase_within) = (100 * MIB, 200 * MIB, seconds(800));
@@ -269,7 +273,7 @@ mod tests {
         case.disk.free_space = FreeSpace { free_bytes: 8 * MIB, bytes_above_watermark: 0, headroom: Headroom::None }
     };
     const FOR_LONG: Given = |case| case.ages.without_headroom = seconds(2);
-    const LATELY: Given = |case| (case.ages.checkpoint, case.ages.newest_log_segment) = (seconds(3), seconds(3));
+    const LATELY: Given = |case| (case.ages.since_checkpoint, case.ages.newest_log_segment) = (seconds(3), seconds(3));
     const LONG_LOG: Given = |case| {
         (case.disk.last_entry_before_kept_segments, case.disk.last_entry_before_newest_segment) = (Some(10), Some(40));
     };
@@ -281,8 +285,8 @@ mod tests {
     fn space_decides_when_files_go_and_age_bounds_it() {
         let cases: &[(&str, &[Given], &[MaintenanceStep])] = &[
             ("small changes wait", &[CHANGED, DELETED, LATELY], &[]),
-            ("an idle node takes no checkpoint", &[|case| case.ages.checkpoint = seconds(900)], &[]),
-            ("the interval", &[CHANGED, |case| case.ages.checkpoint = seconds(60)], &[Checkpoint]),
+            ("an idle node takes no checkpoint", &[|case| case.ages.since_checkpoint = seconds(900)], &[]),
+            ("the interval", &[CHANGED, |case| case.ages.since_checkpoint = seconds(60)], &[Checkpoint]),
             ("the log has grown", &[|case| pending(case).logged_bytes = 16 * MIB], &[Checkpoint]),
             ("much is deleted", &[|case| pending(case).freed_bytes = 16 * MIB], &[Checkpoint]),
             ("many rows", &[|case| pending(case).rows = case.disk.limits.rows], &[Checkpoint]),

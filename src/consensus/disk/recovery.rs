@@ -1,14 +1,14 @@
 //! Recovery at startup: reads the state from disk, and repairs the checkpoint store if needed.
 //!
-//! The log holds what was acknowledged; the store holds what was purged from the log. A damaged log stops the node, unless
-//! the damage provably concerns only entries that the store has.
+//! The log holds what was acknowledged; the store holds what was purged from the log. A damaged log stops the node,
+//! unless the damage provably concerns only entries that the store has.
 //!
 //! For a store that is damaged, missing or too old, the first of these that applies is done:
 //!
 //! 1. If the log reaches back to the beginning, the store is rebuilt from it.
 //! 2. If only rows of messages are damaged, the node starts, and [repairs](super::repair) them as it runs.
-//! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless the manifest or a whole segment
-//!    of metadata rows is lost, each with its copy.
+//! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless the manifest or a whole
+//!    segment of metadata rows is lost, each with its copy.
 //! 4. Another node's snapshot replaces the store.
 //! 5. The node doesn't start, and has changed no file of the store.
 //!
@@ -115,8 +115,8 @@ impl UnusableStore {
     }
 }
 
-/// Opens the log of a data directory. If it has damaged or leftover files that the node doesn't need, it is written anew, and the
-/// old files are set aside. Blocks.
+/// Opens the log of a data directory. If it has damaged or leftover files that the node doesn't need, it is written
+/// anew, and the old files are set aside. Blocks.
 pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogError> {
     let damage = match Log::open(&dir.log_dir(), options.clone()) {
         Err(error) if error.is_damage() => error,
@@ -176,7 +176,8 @@ pub(crate) async fn recover_reporting_disk_full(
     addresses: &[String],
     lacks_space: &AtomicBool,
 ) -> Result<Recovered, RecoveryError> {
-    let recovery = Recovery { purged: purged(&log).map_err(RecoveryError::Log)?, log, dir: state_dir.to_owned() };
+    let recovery =
+        Recovery { purged: last_purged_id(&log).map_err(RecoveryError::Log)?, log, dir: state_dir.to_owned() };
     let why = match wait_for_space(lacks_space, || recovery.load()).await? {
         Ok(loaded) => return Ok(recovery.finish(loaded)),
         Err(why) => why,
@@ -319,13 +320,13 @@ impl Recovery {
             }
             metadata if metadata.applied < *purged => Err(UnusableStore::Lost("it is older than the log".to_owned())),
             _ => match store.unreadable_segment_error() {
-                Some(error) if !self.is_last_copy(store) => Err(error.into()),
+                Some(error) if !self.is_only_copy_of_data(store) => Err(error.into()),
                 Some(_) | None => Ok(()),
             },
         })?;
 
         let (machine, metadata) = match loaded.map_err(unusable) {
-            Err(UnusableStore::Lost(why)) if self.is_last_copy(&store) => {
+            Err(UnusableStore::Lost(why)) if self.is_only_copy_of_data(&store) => {
                 warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
                 let (mut machine, metadata) = loading::salvage(&store, Salvage::new()).map_err(unusable)?;
                 for LostTopic { id, names } in machine.lost_topics() {
@@ -357,7 +358,7 @@ impl Recovery {
     }
 
     /// Whether neither the log nor another node has what a store holds.
-    fn is_last_copy(&self, store: &Store) -> bool {
+    fn is_only_copy_of_data(&self, store: &Store) -> bool {
         let members = || {
             let mut members = loading::metadata(store).ok()?.membership.membership().nodes().count();
             for entry in entries(&self.log) {
@@ -381,7 +382,7 @@ impl Recovery {
 }
 
 /// The last entry that a log has purged.
-pub(super) fn purged(log: &Log) -> Result<Option<LogId>, CodecError> {
+pub(super) fn last_purged_id(log: &Log) -> Result<Option<LogId>, CodecError> {
     log.state().purged.map(|(_, encoded_id)| codec::decode(&encoded_id)).transpose()
 }
 

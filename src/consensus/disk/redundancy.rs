@@ -1,8 +1,8 @@
 //! Discards this node's log and store, once the other voters have shown that they don't need them.
 //!
-//! The node keeps its identity and its vote. Its log then counts as purged up to a committed entry that is at least as new as its
-//! last one. So it is a node that has [lost its store](super::recovery): it takes no part in Raft until it has a snapshot with
-//! every committed entry that it ever acknowledged.
+//! The node keeps its identity and its vote. Its log then counts as purged up to a committed entry that is at least as
+//! new as its last one. So it is a node that has [lost its store](super::recovery): it takes no part in Raft until it
+//! has a snapshot with every committed entry that it ever acknowledged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub(crate) struct MajorityCopy {
 }
 
 impl MajorityCopy {
-    /// Asks the nodes at these addresses. Returns `None` unless a majority has a copy that fits into `available_bytes`.
+    /// Asks the nodes at these addresses what they have stored. Returns `None` unless a majority has a copy that fits
+    /// into `available_bytes`.
     pub(crate) async fn find(peers: &Peers, addresses: &[String], available_bytes: u64) -> Option<Self> {
         let describe = async |address: &String| {
             let peer = peers.connect(address, None, Channel::Snapshot);
@@ -164,7 +165,7 @@ mod tests {
         for (upto, is_discarded) in [(4, false), (5, true)] {
             assert_eq!(MajorityCopy { upto: id(upto) }.discard_own_data(&dir).expect("no error"), is_discarded);
             assert_eq!(dir.state_dir().exists(), !is_discarded);
-            assert_eq!(recovery::purged(&open_log()).expect("readable"), is_discarded.then(|| id(5)));
+            assert_eq!(recovery::last_purged_id(&open_log()).expect("readable"), is_discarded.then(|| id(5)));
             assert_eq!(open_log().state().vote, Some("a vote".into()));
         }
     }

@@ -62,7 +62,8 @@ async fn run_and_log_failure(replica: &Replica, work: fn(&Store) -> Result<(), S
 }
 
 impl Consensus {
-    /// Replaces the store's database, and so removes any damage in it. A scrub can't read sled's file while it is in use.
+    /// Replaces the store's sled database with a new one, which removes any damage in its file. A scrub can't find such
+    /// damage, because it can't read that file while it is in use.
     pub(crate) async fn renew_database(&self) {
         run_and_log_failure(&self.inner.replica, Store::renew_database).await;
     }

@@ -1,7 +1,7 @@
 //! The applied state of this node: the state machine in memory, and the store on disk.
 //!
-//! Only [`state_machine`](super::state_machine) and checkpoints write to the [`Replica`]; everything else reads it. It holds
-//! what this node *has applied*, which says nothing about what the cluster has committed.
+//! Only [`state_machine`](super::state_machine) and checkpoints write to the [`Replica`]; everything else reads it. It
+//! holds what this node *has applied*, which says nothing about what the cluster has committed.
 
 use std::collections::BTreeSet;
 use std::io;

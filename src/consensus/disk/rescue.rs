@@ -1,9 +1,11 @@
 //! Salvages as much as possible from a damaged log and store, for `repl recover`.
 //!
-//! A rescue keeps the checkpoint and the entries that follow it, up to the first one that can't be read. It never skips an entry,
-//! since that would leave holes in topics which no reader could notice. Files that it can't use are set aside.
+//! A rescue keeps the checkpoint and the entries that follow it, up to the first one that can't be read. It never skips
+//! an entry, since that would leave holes in topics which no reader could notice. Files that it can't use are set
+//! aside.
 //!
-//! [Planning](Rescue::plan) changes nothing. Each later step leaves a directory from which a new rescue gets the same data.
+//! [Planning](Rescue::plan) changes nothing. Each later step leaves a directory from which a new rescue gets the same
+//! data.
 
 use std::ops::Range;
 use std::path::Path;
@@ -46,7 +48,7 @@ pub(crate) struct Rescue {
     /// Whether there is a store that can't serve as the checkpoint, but may still hold data. Such a store is set aside.
     has_unusable_store: bool,
     /// The id of the last entry that is kept. `time` and `membership` are also as of that entry.
-    last: Option<LogId>,
+    last_kept_id: Option<LogId>,
     time: Timestamp,
     membership: Membership,
 }
@@ -64,14 +66,14 @@ struct Checkpoint {
 }
 
 impl Rescue {
-    /// Reads the whole log and the whole store.
+    /// Determines which data can be kept, by reading the whole log and the whole store.
     ///
     /// # Errors
     /// A file is inaccessible, or another release has written it. Damage is no error.
     pub(crate) fn plan(dir: &DataDir) -> Result<Self, NewClusterError> {
         let log = SalvagedLog::read(&dir.log_dir())?;
         let (checkpoint, has_unusable_store) = match Checkpoint::read(&dir.state_dir()) {
-            Ok(Some(checkpoint)) if checkpoint.keeps_less_than_replaying(&log) => (None, true),
+            Ok(Some(checkpoint)) if checkpoint.has_less_data_than_log_replay(&log) => (None, true),
             Ok(Some(checkpoint)) => (Some(checkpoint), false),
             Ok(None) => (None, !Store::is_blank(&dir.state_dir()) && !log.is_complete_from(0)),
             Err(SnapshotError::Store(StoreError::Damaged { .. }) | SnapshotError::Rows(_)) => (None, true),
@@ -86,7 +88,7 @@ impl Rescue {
 
         let base = checkpoint.as_ref();
         let mut rescue = Self {
-            last: base.map(|base| base.applied),
+            last_kept_id: base.map(|base| base.applied),
             time: base.map(|base| base.row_counts.time).unwrap_or_default(),
             membership: base.map(|base| base.metadata.membership.membership().clone()).unwrap_or_default(),
             log,
@@ -94,13 +96,13 @@ impl Rescue {
             kept,
             has_unusable_store,
         };
-        rescue.read_kept_entries()?;
+        rescue.scan_entries_to_keep()?;
         Ok(rescue)
     }
 
     /// The last entry that `repl recover` keeps, or `None` if it can keep nothing.
     pub(crate) fn recovery_point(&self) -> Option<RecoveryPoint> {
-        self.last.map(|last| RecoveryPoint { entry: LogIndex::new(last.index), time: self.time })
+        self.last_kept_id.map(|last| RecoveryPoint { entry: LogIndex::new(last.index), time: self.time })
     }
 
     pub(crate) fn losses(&self) -> Vec<RecoveryDataLoss> {
@@ -126,12 +128,7 @@ impl Rescue {
 
     /// Executes the plan, which leaves a log and a store with which `node` starts as the only member. The directory
     /// `set_aside_dir` is created only if files have to be set aside.
-    pub(crate) fn carry_out(
-        mut self,
-        dir: &DataDir,
-        node: NodeId,
-        set_aside_dir: &Path,
-    ) -> Result<(), NewClusterError> {
+    pub(crate) fn execute(mut self, dir: &DataDir, node: NodeId, set_aside_dir: &Path) -> Result<(), NewClusterError> {
         self.prepare_store(&dir.state_dir(), set_aside_dir)?;
         let log = match self.open_intact_log(&dir.log_dir())? {
             Some(log) => log,
@@ -139,23 +136,23 @@ impl Rescue {
         };
         log.fail_on_full_disk();
 
-        let last = LogId { index: log.state().next.get() - 1, ..self.last.unwrap_or_else(first_log_id) };
+        let last = LogId { index: log.state().next.get() - 1, ..self.last_kept_id.unwrap_or_else(first_log_id) };
         // The new membership omits the node's old address. This directory may be a copy, and if the original node were
         // called there, it would detect a second cluster and reject writes.
         append_sole_member(&log, last, node, RaftNode::default())
     }
 
-    fn read_kept_entries(&mut self) -> Result<(), NewClusterError> {
+    fn scan_entries_to_keep(&mut self) -> Result<(), NewClusterError> {
         for (index, payload) in self.kept.clone().zip(self.log.payloads(self.kept.clone())) {
             let entry = codec::decode_entry(index, &payload?)?;
             // Terms never decrease within a log. An entry with an earlier term is an uncommitted leftover whose
             // truncation was lost, so the usable log ends here.
-            if Some(entry.log_id) < self.last {
+            if Some(entry.log_id) < self.last_kept_id {
                 self.kept.end = index;
                 break;
             }
 
-            self.last = Some(entry.log_id);
+            self.last_kept_id = Some(entry.log_id);
             match entry.payload {
                 EntryPayload::Membership(membership) => self.membership = membership,
                 EntryPayload::Normal(proposal) => {
@@ -190,7 +187,7 @@ impl Rescue {
     /// Opens the log if it is undamaged, and has exactly the kept entries after the checkpoint.
     fn open_intact_log(&self, dir: &Path) -> Result<Option<Log>, NewClusterError> {
         let first = self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.applied.index + 1);
-        let fits = self.last.is_some()
+        let fits = self.last_kept_id.is_some()
             && self.kept == (first..self.log.next_index())
             && self.log.purged().is_none_or(|(upto, _)| upto.get() < first);
         if !fits {
@@ -253,7 +250,7 @@ impl Checkpoint {
 
     /// Whether replaying the log from its beginning keeps more data than this checkpoint. In a copy of a running node's
     /// directory, the manifest may be newer than the log, and list segments that were not copied.
-    fn keeps_less_than_replaying(&self, log: &SalvagedLog) -> bool {
+    fn has_less_data_than_log_replay(&self, log: &SalvagedLog) -> bool {
         let replayable = log.readable_range_from(0);
         let is_whole_log = !replayable.is_empty() && replayable.end == log.next_index();
         self.salvaged_state.is_some()

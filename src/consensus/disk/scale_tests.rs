@@ -1,5 +1,5 @@
-//! Replicas with thousands of topics go through checkpoints, sweeps, restarts and snapshots, and must stay like a state machine
-//! that has only applied the log.
+//! Replicas with thousands of topics go through checkpoints, sweeps, restarts and snapshots, and must stay like a state
+//! machine that has only applied the log.
 
 use std::path::Path;
 use std::time::Instant;

@@ -2,9 +2,9 @@
 //!
 //! A snapshot is the store's rows (key-value records) at one checkpoint, in the format of an exported file. The
 //! receiver reads it in chunks, at its own pace, and can resume after an interruption. The leader tells a follower to
-//! [`receive`] it and [`install`] it; a node that has lost its store asks for one at startup. openraft stops a node whose
-//! installation fails, so the rows are checked and written before it hears of the snapshot. Installing only loads them,
-//! [in place of](Replica::replace) the old state.
+//! [`receive`] it and [`install`] it; a node that has lost its store asks for one at startup. openraft stops a node
+//! whose installation fails, so the rows are checked and written before openraft is given the snapshot. Installing only
+//! loads them, [in place of](Replica::replace) the old state.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -103,12 +103,12 @@ impl SnapshotError {
 
 /// A snapshot that is verified and staged in new files of the store. Dropping it deletes those files.
 #[derive(Debug)]
-pub(in crate::consensus) struct Received {
+pub(in crate::consensus) struct ReceivedSnapshot {
     import: Import,
     metadata: StoreMetadata,
 }
 
-impl Received {
+impl ReceivedSnapshot {
     /// Verifies and stages a snapshot file, and then deletes the file. Does blocking I/O.
     pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
         let received = loading::validate_export(file, |_| {})
@@ -134,10 +134,10 @@ pub(in crate::consensus) async fn receive(
     dir: &Path,
     store: impl Fn() -> Result<Store, StoreError>,
     space: &DiskSpace,
-) -> Result<Received, SnapshotError> {
+) -> Result<ReceivedSnapshot, SnapshotError> {
     let path = prepare_download_path(offer, dir).await?;
     let attempt = async {
-        ensure_free_space(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
+        ensure_free_space(space.space_needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
 
         // The exact space requirement is known only once the rows are downloaded. Only a failure of that check updates
         // the estimate: a failed write may just mean that another program took the space briefly.
@@ -148,7 +148,7 @@ pub(in crate::consensus) async fn receive(
 
         let store = store()?;
         let file = path.clone();
-        task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
+        task::spawn_blocking(move || ReceivedSnapshot::read(&store, &file)).await.expect("an import never panics")
     };
 
     match attempt.await {
@@ -197,7 +197,7 @@ async fn ensure_free_space(
 /// Waits for a limited time until `dir` has room for the snapshot that was last rejected, if any. Asking earlier would
 /// make the source export a snapshot for nothing.
 pub(super) async fn wait_for_disk_space(dir: &Path, space: &DiskSpace) {
-    let needed_bytes = space.refused_snapshot().map_or(0, |bytes| space.needed_for_snapshot(bytes));
+    let needed_bytes = space.refused_snapshot().map_or(0, |bytes| space.space_needed_for_snapshot(bytes));
     let begun = Instant::now();
     while Space::of(dir).is_ok_and(|now| now.free < needed_bytes) && begun.elapsed() < DISK_SPACE_WAIT_MAX {
         sleep(DISK_SPACE_CHECK_INTERVAL).await;
@@ -209,12 +209,12 @@ async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
-    remove_files(dir, Some(&path)).await?;
+    remove_downloads(dir, Some(&path)).await?;
     Ok(path)
 }
 
 /// Deletes the downloaded snapshot files in `dir`, except for `kept`.
-pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
+pub(super) async fn remove_downloads(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
     let mut files = fs::read_dir(dir).await?;
     while let Some(file) = files.next_entry().await? {
         if Some(file.path().as_path()) != kept {
@@ -260,7 +260,7 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
 }
 
 /// Replaces this node's state, on disk and in memory, by a received snapshot.
-pub(super) async fn install(replica: &Replica, received: Received) -> Result<(), SnapshotError> {
+pub(super) async fn install(replica: &Replica, received: ReceivedSnapshot) -> Result<(), SnapshotError> {
     let _lock = replica.lock_store().await;
     let entry = received.metadata.applied.map(|last| last.index);
 

@@ -11,7 +11,7 @@ use super::checkpoint::{self, CheckpointOptions};
 use super::exports::SnapshotExports;
 use super::log_storage::LogStorage;
 use super::replica::{Replica, StoreMetadata};
-use super::snapshot::{self, Received};
+use super::snapshot::{self, ReceivedSnapshot};
 use crate::broker::Producer;
 use crate::consensus::types::{LogId, Proposed, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::domain::LogIndex;
@@ -19,8 +19,8 @@ use crate::state::Machine;
 use crate::storage::Store;
 use crate::task;
 
-/// Entries applied under one lock and delivered to the broker as one batch. The bound keeps readers from waiting for long
-/// while a node catches up.
+/// Entries applied under one lock and delivered to the broker as one batch. The bound keeps readers from waiting for
+/// long while a node catches up.
 const APPLY_BATCH_ENTRIES_MAX: usize = 256;
 
 /// The size limit of a group of entries that are applied together. It bounds the memory for decoding them.
@@ -33,7 +33,7 @@ pub(in crate::consensus) enum SnapshotData {
     /// The local checkpoint store, exported only when a follower needs it.
     Store(Store),
     /// A snapshot that was received from another node.
-    Received(Box<Received>),
+    Received(Box<ReceivedSnapshot>),
 }
 
 #[derive(Debug)]
@@ -66,8 +66,8 @@ impl StateMachine {
         Self { replica, log, exports, checkpoints, producer, incoming_dir }
     }
 
-    /// Begins a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
-    /// else runs. This must not wait for other tasks, which may themselves wait for applying.
+    /// Begins a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before
+    /// anything else runs. This must not wait for other tasks, which may themselves wait for applying.
     async fn checkpoint_if_backlogged(&self) -> io::Result<()> {
         if self.replica.read(|machine| self.checkpoints.has_backlog(machine)) {
             checkpoint::begin(&self.replica).await.map_err(io::Error::other)?;
@@ -142,7 +142,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::Store(store) => {
                 let own = self.replica.store();
                 let file = self.incoming_dir.join("copy");
-                let copy = task::spawn_blocking(move || Received::read(&own, &store.export(&file)?.file));
+                let copy = task::spawn_blocking(move || ReceivedSnapshot::read(&own, &store.export(&file)?.file));
                 copy.await.expect("an export never panics").map_err(io::Error::other)?
             }
         };

@@ -136,7 +136,7 @@ impl MaintenanceLoop {
         let Inner { log, replica, .. } = &*self.consensus.inner;
         MaintenanceAges {
             erase_within: self.erase_within,
-            checkpoint: self.checkpointed_at.elapsed(),
+            since_checkpoint: self.checkpointed_at.elapsed(),
             newest_log_segment: log.newest_segment_age().unwrap_or_default(),
             last_entry_due_for_erasure: instant_ago(self.erase_within / 2)
                 .and_then(|time| log.last_index_closed_before(time))
@@ -183,12 +183,12 @@ impl MaintenanceLoop {
                 if let Ok(_no_transfer) = snapshot_install_lock.try_lock() {
                     // A failure to delete leftover downloads is ignored here. The next snapshot transfer deletes them
                     // too, and reports any error.
-                    let _ = snapshot::remove_files(incoming_dir, None).await;
+                    let _ = snapshot::remove_downloads(incoming_dir, None).await;
                     self.downloads_cleaned_at = Instant::now();
                 }
             }
             MaintenanceStep::DropSnapshots { age_max, bytes_max } => {
-                exports.remove_unwanted(bytes_max);
+                exports.remove_unread_or_oversized(bytes_max);
                 exports.remove_older_than(age_max);
             }
             MaintenanceStep::RemoveDamagedStores { age, why } => {

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::super::disk::replica::Replica;
 use super::super::ephemeral::SilentNodeTracker;
-use super::super::membership::next_change;
+use super::super::membership::next_membership_change;
 use super::super::types::{Membership, Metrics, NodeKind, Raft, RaftNode, StoredMembership};
 use super::ephemerals::{self, Request};
 use super::net::SimNetwork;
@@ -42,7 +42,7 @@ pub(super) async fn manage_membership(node: NodeId, raft: Raft, replica: Replica
                 && metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < CONTACT_TIMEOUT);
             let absent =
                 absences.observe(members, leads, tokio::time::Instant::now(), |other| net.last_contact(other, node));
-            next_change(&metrics)
+            next_membership_change(&metrics)
                 .map(|(_, change)| change)
                 .or_else(|| next_step(&net.desired_members(), &metrics))
                 .or_else(|| (!absent.is_empty()).then_some(ChangeMembers::RemoveNodes(absent)))

@@ -1,12 +1,13 @@
-//! Keeps a leader in office while it or its followers are short of CPU.
+//! Keeps a leader from losing its leadership while it or its followers are short of CPU.
 //!
-//! A leader's lease ends 320 ms, by default, after it sent the last request that a majority has answered. The leader then rejects
-//! writes and falls silent, so that another node can take over. But Linux enforces a limit of a quarter of a core by pausing a
-//! busy process for 75 ms at a time. A few such pauses on both nodes use up the lease, although every node is alive.
+//! A leader's lease ends 320 ms, by default, after it sent the last request that a majority has answered. The leader
+//! then rejects writes and falls silent, so that another node can take over. But Linux enforces a limit of a quarter of
+//! a core by pausing a busy process for 75 ms at a time. A few such pauses on both nodes use up the lease, although
+//! every node is alive.
 //!
-//! A late reply tells a busy node from a dead one. While the majority replies late, the leader therefore
-//! [slows its clock](super::runtime), but sends heartbeats as often as before. The followers' timeouts don't change, so a dead
-//! leader is replaced as quickly as in an idle cluster.
+//! A busy node replies late, whereas a dead one never replies. While the majority replies late, the leader therefore
+//! [slows its clock](super::runtime), but sends heartbeats as often as before. The followers' timeouts don't change, so
+//! a dead leader is replaced as quickly as in an idle cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::consensus::Consensus;
 const BUSY_TIMEOUT_FACTOR: u32 = 6;
 
 /// How long the majority's heartbeat replies must be on time before the leader returns to its normal timeouts.
-const NORMAL_TIMEOUTS_AFTER: Duration = Duration::from_secs(10);
+const BUSY_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// Detects late replies to heartbeats. Clones share the detection.
 #[derive(Clone, Debug)]
@@ -63,9 +64,8 @@ impl Consensus {
             }
 
             let _slowed = runtime::slow_down_for_load(BUSY_TIMEOUT_FACTOR);
-            let calm = async {
-                while timeout(NORMAL_TIMEOUTS_AFTER, self.wait_until_majority_is_late(&replies)).await.is_ok() {}
-            };
+            let calm =
+                async { while timeout(BUSY_COOLDOWN, self.wait_until_majority_is_late(&replies)).await.is_ok() {} };
             let send_heartbeats = async {
                 while self.inner.raft.trigger().heartbeat().await.is_ok() {
                     sleep(replies.heartbeat_interval()).await;
@@ -79,7 +79,8 @@ impl Consensus {
         }
     }
 
-    /// Waits for a late reply at a time when no majority has replied in time. One slow follower among fast ones doesn't count.
+    /// Waits for a late reply at a time when no majority has replied in time. One slow follower among fast ones doesn't
+    /// count.
     async fn wait_until_majority_is_late(&self, replies: &LateReplies) {
         loop {
             replies.late_reply_seen.notified().await;

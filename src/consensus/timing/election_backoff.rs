@@ -1,8 +1,9 @@
 //! Adapts the timing of an election to the disks: its timeouts are [scaled up](super::runtime) while it lasts.
 //!
-//! Each vote is flushed before it is sent or answered. So from a node's first vote until the new leader has committed an
-//! entry, timeouts allow for a few flushes. They also double with each term that fails, since the slow disk may be another
-//! node's. Between elections they don't depend on any disk, and so neither does the time to notice a dead leader.
+//! Each vote is flushed before it is sent or answered. So from a node's first vote until the new leader has committed
+//! an entry, timeouts allow for a few flushes. They also double with each term that fails, since the slow disk may be
+//! another node's. Between elections they don't depend on any disk, and so neither does the time to notice a dead
+//! leader.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //! Log time (the timestamp of the last entry) never runs backwards. If the leader used its wall clock as is, a brief
 //! jump forward would freeze all later timestamps, and nothing would expire any more. So:
 //!
-//! - A jump of the clock is accepted once it has lasted for [a hundredth](CLOCK_JUMP_TO_TRUST_DELAY_RATIO) of its length. Until then
-//!   the monotonic clock is used, which can't be set, and continues while the machine sleeps.
+//! - A jump of the clock is accepted once it has lasted for [a hundredth](JUMP_TRUST_DELAY_DIVISOR) of its length.
+//!   Until then the monotonic clock is used, which can't be set, and continues while the machine sleeps.
 //! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
 //! - If the log is ahead anyway, its time advances [a tenth slower](at_slewed_rate) until the clocks have caught up.
 //!
@@ -23,7 +23,7 @@ use crate::platform;
 
 /// A jump of the wall clock is trusted once it has lasted for its size divided by this number. A VM that was paused for
 /// a night keeps the old time for five more minutes, and a clock that is a year ahead for an hour has no effect.
-const CLOCK_JUMP_TO_TRUST_DELAY_RATIO: u32 = 100;
+const JUMP_TRUST_DELAY_DIVISOR: u32 = 100;
 
 /// The source of cluster time on this node, which guards against wrong wall clocks. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ struct ClockReadings {
 
 impl LogClock {
     pub(in crate::consensus) fn new(replica: Replica) -> Self {
-        let clocks = Clocks::new(Timestamp::now().minus(monotonic()));
+        let clocks = Clocks::new(Timestamp::now().minus(monotonic_time()));
         Self { replica, clocks: Arc::new(Mutex::new(clocks)) }
     }
 
@@ -71,13 +71,13 @@ impl LogClock {
         self.readings().log
     }
 
-    /// A lower bound for [`Self::now`] on the leader, whose clock may differ from this node's within the tolerance. On a
-    /// follower it is early by the time that the leader's last status took to arrive.
+    /// A lower bound for [`Self::now`] on the leader, whose clock may differ from this node's within the tolerance. On
+    /// a follower it is early by the time that the leader's last status took to arrive.
     pub(crate) fn leader_time(&self, leader: Option<NodeId>) -> Timestamp {
         let log = self.replica.read_state(|state| state.machine.time());
         let mut clocks = self.clocks.lock().expect(NOT_POISONED);
         if let Some(clock) = leader.and_then(|leader| clocks.peer_boot_times.get(&leader).copied()) {
-            let now = monotonic();
+            let now = monotonic_time();
             // Subtract a millisecond to keep the result a lower bound: rounding two readings of the monotonic clock can
             // add that much.
             let cluster = clocks.median_if_outlier(clock).plus(now).minus(Duration::from_millis(1));
@@ -111,9 +111,9 @@ impl LogClock {
     }
 
     /// How far each other node's clock is from cluster time, for the nodes whose clocks are known.
-    pub(crate) fn other_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
+    pub(crate) fn peer_clock_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
         let log = self.now();
-        let now = monotonic();
+        let now = monotonic_time();
         let clocks = self.clocks.lock().expect(NOT_POISONED);
         clocks
             .peer_boot_times
@@ -123,9 +123,9 @@ impl LogClock {
     }
 
     /// Notes the time that another node has just sent, unless its version sends none.
-    pub(crate) fn record_time(&self, node: NodeId, time: Option<Timestamp>) {
+    pub(crate) fn record_peer_time(&self, node: NodeId, time: Option<Timestamp>) {
         if let Some(time) = time {
-            self.clocks.lock().expect(NOT_POISONED).peer_boot_times.insert(node, time.minus(monotonic()));
+            self.clocks.lock().expect(NOT_POISONED).peer_boot_times.insert(node, time.minus(monotonic_time()));
         }
     }
 
@@ -137,7 +137,7 @@ impl LogClock {
     fn readings(&self) -> ClockReadings {
         let log = self.replica.read_state(|state| state.machine.time());
         let mut clocks = self.clocks.lock().expect(NOT_POISONED);
-        let readings = clocks.read(Timestamp::now(), monotonic(), log);
+        let readings = clocks.read(Timestamp::now(), monotonic_time(), log);
         let offset = readings.offset();
         let had_warned = std::mem::replace(&mut clocks.has_warned_of_offset, offset.is_large());
         drop(clocks);
@@ -154,7 +154,7 @@ impl LogClock {
 const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// The monotonic clock: the time since this machine was started, including sleep.
-fn monotonic() -> Duration {
+fn monotonic_time() -> Duration {
     clock_gettime(platform::CLOCK_WITH_SLEEP).try_into().unwrap_or_default()
 }
 
@@ -175,8 +175,7 @@ impl Clocks {
         let boot_time = wall.minus(now);
         let jump = time_between(boot_time, self.own_boot_time);
         let jump_seen_at = *self.jump_seen_at.get_or_insert(now);
-        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jump_seen_at) >= jump / CLOCK_JUMP_TO_TRUST_DELAY_RATIO
-        {
+        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jump_seen_at) >= jump / JUMP_TRUST_DELAY_DIVISOR {
             self.own_boot_time = boot_time;
             self.jump_seen_at = None;
         }

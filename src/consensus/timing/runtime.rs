@@ -1,4 +1,5 @@
-//! The clock by which openraft measures time. It runs slower on a slow network, during an election on slow disks, and on a busy leader.
+//! The clock by which openraft measures time. It runs slower on a slow network, during an election on slow disks, and
+//! on a busy leader.
 //!
 //! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the response
 //! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts

@@ -1,7 +1,8 @@
 //! openraft's network, implemented by [`rpc`](crate::rpc): one connection each for appends, control traffic (heartbeats
 //! and votes) and snapshots, so that none delays another.
 //!
-//! openraft's timeouts are [scaled up on a slow network](crate::consensus::timing::runtime); those of this module use real time.
+//! openraft's timeouts are [scaled up on a slow network](crate::consensus::timing::runtime); those of this module use
+//! real time.
 
 use std::time::Duration;
 
@@ -137,7 +138,7 @@ impl Connection {
     ) -> Result<T, RpcError> {
         let Timestamped { response, time } =
             self.control_connection().call(request, scale_timeout(option.soft_ttl()), action).await?;
-        self.network.clock.record_time(self.target, time);
+        self.network.clock.record_peer_time(self.target, time);
         Ok(response)
     }
 
@@ -269,7 +270,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
-        let append = Append { session: self.network.peers.next_session(), request };
+        let append = Append { session: self.network.peers.next_append_session_id(), request };
         let reply = self.call(&append, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
         Ok(reply.map_err(Into::into))
     }
@@ -282,7 +283,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let session = self.network.peers.next_session();
+        let session = self.network.peers.next_append_session_id();
         let this = &*self;
         let peer = self.peer();
 

@@ -110,7 +110,7 @@ impl Peers {
     }
 
     /// An id for a run of pipelined appends, unique since this node started.
-    pub(super) fn next_session(&self) -> u64 {
+    pub(super) fn next_append_session_id(&self) -> u64 {
         self.next_append_session.fetch_add(1, Ordering::Relaxed)
     }
 }

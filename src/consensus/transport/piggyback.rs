@@ -1,9 +1,9 @@
 //! Lets the commit index travel with the next entry instead of in a request of its own.
 //!
-//! After each commit, openraft sends every follower an append without entries. While entries follow each other closely, that
-//! doubles the requests, although the next entry carries the same index a moment later. So the leader briefly holds such an
-//! append back, but only if the last one was followed by an entry that soon, and if no follower has forwarded a write lately.
-//! Subscribers and reads on followers may then see a message up to 2 ms later.
+//! After each commit, openraft sends every follower an append without entries. While entries follow each other closely,
+//! that doubles the requests, although the next entry carries the same index a moment later. So the leader briefly
+//! holds such an append back, but only if the last one was followed by an entry that soon, and if no follower has
+//! forwarded a write lately. Subscribers and reads on followers may then see a message up to 2 ms later.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -74,8 +74,8 @@ impl CommitPiggyback {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteLoad {
     Light,
-    /// The last append had no entries, as when it only announces a commit. The time until the next entry decides whether
-    /// the load is `Light` or `Busy`.
+    /// The last append had no entries, as when it only announces a commit. The time until the next entry decides
+    /// whether the load is `Light` or `Busy`.
     JustCommitted,
     /// An entry followed the last commit within [`EMPTY_APPEND_DELAY_MAX`].
     Busy,

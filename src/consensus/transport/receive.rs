@@ -40,7 +40,7 @@ impl Consensus {
         let own_vote = || raft.server_metrics().borrow_watched().vote;
         Some(match RaftCall::decode(kind, body)? {
             RaftCall::Append(Append { request, .. }, respond) => {
-                if !self.admits_append(&request).await {
+                if !self.is_append_consistent(&request).await {
                     return None;
                 }
 
@@ -68,7 +68,7 @@ impl Consensus {
                 self.record_leadership_transfer(request.from_leader().leader_id.term);
                 respond(&Timestamped::now(raft.handle_transfer_leader(request).await.ok()?))
             }
-            RaftCall::InstallSnapshot(request, _) if !self.admits_snapshot(&request) => return None,
+            RaftCall::InstallSnapshot(request, _) if !self.is_snapshot_consistent(&request) => return None,
             RaftCall::InstallSnapshot(request, respond) => respond(&self.install_snapshot(request).await),
             RaftCall::OpenSnapshot(OpenSnapshot { purged }, respond) => {
                 respond(&self.offer_snapshot(purged).await.map_err(|error| error.to_string()))
@@ -80,7 +80,7 @@ impl Consensus {
     }
 
     /// Creates the pipeline that passes one connection's append requests to openraft in order.
-    pub(crate) fn appends(&self) -> AppendPipeline {
+    pub(crate) fn new_append_pipeline(&self) -> AppendPipeline {
         AppendPipeline { consensus: self.clone(), session: None }
     }
 
@@ -168,10 +168,11 @@ struct AppendSession {
 }
 
 impl AppendPipeline {
-    /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded, or this node has diverged.
+    /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded, or this node has
+    /// diverged.
     pub(crate) async fn push(&mut self, request: Request) -> Option<()> {
         let Append { session: number, request: append } = Append::decode(&request.payload).ok()?;
-        if !self.consensus.admits_append(&append).await {
+        if !self.consensus.is_append_consistent(&append).await {
             return None;
         }
 

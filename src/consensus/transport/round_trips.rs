@@ -1,4 +1,5 @@
-//! Adapts Raft's timing to the network: its timeouts are [scaled up](crate::consensus::timing::runtime) if the other voters are far away.
+//! Adapts Raft's timing to the network: its timeouts are [scaled up](crate::consensus::timing::runtime) if the other
+//! voters are far away.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +12,8 @@ use crate::consensus::timing::runtime;
 use crate::consensus::types::NodeKind;
 use crate::domain::NodeId;
 
-/// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
+/// Round-trip samples kept per node. The shortest is taken as the network latency, since longer ones include time spent
+/// waiting for a busy node.
 const SAMPLES_PER_NODE: usize = 5;
 
 /// The cap on a round-trip sample. A node that always takes longer is overloaded rather than far away, and must not

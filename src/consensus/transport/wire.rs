@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::call::{Body, Call, calls};
-pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode, or_default};
+pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, default_if_absent, encode};
 use crate::consensus::types::{LogId, RaftNode, SnapshotMeta, TypeConfig, Vote};
 use crate::domain::{NodeId, Timestamp};
 
@@ -66,7 +66,8 @@ calls! {
     }
 }
 
-/// Asks what a node has stored. A node whose disk is full, stalled or damaged describes nothing. Releases before 0.5.0 ignore it.
+/// Asks what a node has stored. A node whose disk is full, stalled or damaged describes nothing. Releases before 0.5.0
+/// ignore it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct DescribeStore;
 
@@ -147,27 +148,27 @@ fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
 pub(in crate::consensus) type AppendReply = StreamAppendResult<TypeConfig>;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) Candidacy);
+pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) WireVoteRequest);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) Candidacy);
+pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) WireVoteRequest);
 
 /// The wire format of a [`VoteRequest`]. It says whether the election is a leadership transfer, but not from which
 /// leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct Candidacy {
+pub(in crate::consensus) struct WireVoteRequest {
     pub(in crate::consensus) vote: Vote,
     last_log_id: Option<LogId>,
     is_transfer: bool,
 }
 
-impl From<VoteRequest<TypeConfig>> for Candidacy {
+impl From<VoteRequest<TypeConfig>> for WireVoteRequest {
     fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<TypeConfig>) -> Self {
         Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
     }
 }
 
-impl Candidacy {
+impl WireVoteRequest {
     /// Rebuilds openraft's vote request for a voter whose current vote is `own`.
     ///
     /// A voter normally rejects candidates while its leader is alive, unless that leader is transferring its
@@ -211,8 +212,8 @@ impl<T: Serialize + DeserializeOwned> Body for Timestamped<T> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct Identify;
 
-/// Checks that a node responds. It has no type code of its own: the receiver treats it as a request for its status, which the
-/// caller ignores.
+/// Checks that a node responds. It has no type code of its own: the receiver treats it as a request for its status,
+/// which the caller ignores.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Ping;
 
@@ -281,9 +282,9 @@ pub(in crate::consensus) struct InstallSnapshot {
     pub(in crate::consensus) offer: SnapshotOffer,
     /// The peer address of the node from which to fetch the snapshot.
     pub(in crate::consensus) source: String,
-    /// The first entries of recent terms, which let the follower [compare](crate::consensus::divergence) its history with entries
-    /// that the leader has purged. Releases before 0.6.0 neither send nor read them.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
+    /// The first entries of recent terms, which let the follower [compare](crate::consensus::divergence) its history
+    /// with entries that the leader has purged. Releases before 0.6.0 neither send nor read them.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "default_if_absent")]
     pub(in crate::consensus) term_starts: Vec<LogId>,
 }
 
@@ -349,7 +350,7 @@ mod tests {
         let time = Some(Timestamp::from_millis(1_000));
         let entries = vec![RaftEntry::new(log_id(3, 5), EntryPayload::Normal(Proposal(Bytes::from_static(b"entry"))))];
         let request = AppendEntriesRequest { vote, prev_log_id: last, entries, leader_commit: Some(log_id(2, 3)) };
-        let candidacy = Candidacy::from(VoteRequest::new(Vote::new(3, NodeId::new(1)), last));
+        let candidacy = WireVoteRequest::from(VoteRequest::new(Vote::new(3, NodeId::new(1)), last));
         let granted = VoteResponse::new(candidacy.vote, last, true);
         let transfer = TransferLeaderRequest::new(vote, NodeId::new(2), last);
         let meta = SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() };
@@ -417,7 +418,7 @@ mod tests {
         for own in [leader(1), leader(3), Vote::new(2, NodeId::new(2))] {
             assert_eq!(received.to_vote_request(own), ordinary, "{own}");
         }
-        assert_eq!(Candidacy::from(ordinary.clone()).to_vote_request(leader(2)), ordinary);
+        assert_eq!(WireVoteRequest::from(ordinary.clone()).to_vote_request(leader(2)), ordinary);
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl RecoveryPlan {
         dir.save_peer_formats(&BTreeMap::new())?;
         dir.plan_file().remove()?;
 
-        rescue.carry_out(&dir, node, &aside)?;
+        rescue.execute(&dir, node, &aside)?;
         Ok(RecoveredCluster { id: cluster, set_aside: aside.exists().then_some(aside) })
     }
 }

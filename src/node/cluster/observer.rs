@@ -95,7 +95,7 @@ impl Observer {
             is_disk_full: consensus.is_disk_full(),
             is_disk_stalled: consensus.is_disk_stalled(),
             has_second_cluster: consensus.has_second_cluster(),
-            awaits_vote: consensus.awaits_vote(),
+            awaits_vote: consensus.is_becoming_voter(),
             ..LocalState::default()
         };
 
@@ -217,7 +217,7 @@ impl Observer {
         let response = async { peer.queue(&GetStatus { asker }, POLL_TIMEOUT).await?.response_with_rtt().await };
         match response.await {
             Ok((StatusReply { status, time, format, report, readings }, round_trip)) => {
-                consensus.clock().record_time(id, time);
+                consensus.clock().record_peer_time(id, time);
                 consensus.record_round_trip(id, round_trip);
                 let report =
                     report.and_then(|json| HealthReport::join(&json, readings, known.as_deref())).map(Arc::new);

@@ -99,7 +99,7 @@ impl Node {
 }
 
 pub(super) fn clock_offsets(consensus: &Consensus) -> ClockOffsets {
-    let mut offsets = consensus.clock().other_offsets();
+    let mut offsets = consensus.clock().peer_clock_offsets();
     offsets.insert(consensus.node(), consensus.clock().offset());
     offsets
 }

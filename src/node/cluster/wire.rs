@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::call::{Body, Call, calls};
 use crate::consensus::types::Proposed;
 use crate::consensus::wire::{
-    Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, encode, kind, or_default,
+    Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, default_if_absent, encode, kind,
 };
 use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
 use crate::control::report::{Asker, Readings, Status};
@@ -268,7 +268,7 @@ pub(crate) enum Discovered {
         cluster: [u8; 16],
         /// The member's startup status, or `None` if it is already running. Releases before 0.6.0 neither send nor read
         /// this field.
-        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "default_if_absent")]
         starting: Option<StartingMember>,
     },
 }
