@@ -45,7 +45,7 @@ impl Consensus {
         !self.has_diverged()
     }
 
-    /// Checks whether a snapshot contradicts the applied entries. Returns `true` if it may replace this node's data.
+    /// Whether a snapshot is consistent with the applied entries, and thus may replace this node's data.
     pub(super) fn is_snapshot_consistent(&self, request: &InstallSnapshot) -> bool {
         let mut committed = request.term_starts.iter().chain(&request.offer.meta.last_log_id);
         if let Some(own) = self.local_history()

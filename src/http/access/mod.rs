@@ -116,7 +116,7 @@ impl Caller {
         }
 
         // A request can carry several token cookies, set by other hosts of the site or by earlier visits. So each one
-        // is verified, and the valid one that expires last is used.
+        // is verified, and the valid one that expires last is used, provided that all valid ones name the same user.
         let mut valid = Vec::new();
         for token in cookies {
             match verify_token(app, verifier, parts, token) {

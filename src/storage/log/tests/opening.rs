@@ -85,8 +85,8 @@ fn an_unfinished_segment_is_ignored() {
     assert_eq!(read_all(&log), entries(0..150, 256));
 }
 
-/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The synced offset (the
-/// file with the last fsynced offset) doesn't include that write, as after a power cut.
+/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The saved fsync offset
+/// doesn't include that write, as after a power cut.
 fn log_with_unsynced_write() -> (TempDir, u64) {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
