@@ -197,7 +197,7 @@ test('the live page of the README outlasts the leader of three nodes', {skip: sk
   let output = ''
   cluster.stdout.setEncoding('utf8').on('data', (text) => (output += text))
   await until('three voters', () => output.includes('node 2 is a voter') && output.includes('node 3 is a voter'))
-  assert.match(output, /node 1 is the leader/)
+  await until('the first leader', () => output.includes('node 1 is the leader'))
 
   shell(t).start(adapt(LIVE_PAGE.serve))
   const url = `http://localhost:${pagePort}`
