@@ -107,6 +107,9 @@ export const USELESS_PER_GROUP_MAX = 4
 /** Beyond these limits, an operation that must not fail without a new token waits this long for each. */
 export const RENEWAL_THROTTLE_MS = 1_000
 
+/** An operation fails at the latest when this many of its tokens were invalid. */
+export const INVALID_TOKENS_MAX = 4
+
 // Publishing
 
 /** The size of a request, until one has timed out. */

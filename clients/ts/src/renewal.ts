@@ -1,6 +1,12 @@
 import type {Context} from './context.js'
 import type {UnavailableError} from './error.js'
-import {RENEWAL_THROTTLE_MS, RENEWAL_WINDOW_MS, USELESS_PER_GROUP_MAX, USELESS_PER_REQUEST_MAX} from './limits.js'
+import {
+  INVALID_TOKENS_MAX,
+  RENEWAL_THROTTLE_MS,
+  RENEWAL_WINDOW_MS,
+  USELESS_PER_GROUP_MAX,
+  USELESS_PER_REQUEST_MAX,
+} from './limits.js'
 import {forbiddenName, isAboutToken} from './policy.js'
 import {sleep} from './signal.js'
 
@@ -48,9 +54,11 @@ export function createRenewal(
 ): Renewal {
   const {generation} = tokens
   /** Whether a fetch for the last failure would exceed a limit. */
+  let isLimited = false
+  /** Whether the operation can't continue without such a fetch. */
   let isPaused = false
-  /** How many more tokens are tried, once one was invalid. */
-  let tokensLeft: number | undefined
+  /** How many more tokens are tried if each is invalid. The last one is fetched for this operation. */
+  let tokensLeft = INVALID_TOKENS_MAX
   /** What a fetch for the last failure counts as. */
   let next: UselessRenewal
   const counted: UselessRenewal[] = []
@@ -74,12 +82,14 @@ export function createRenewal(
       const inGroup = [...renewals].filter((useless) => useless.group === group)
       const ofRequest = inGroup.filter((useless) => key && useless.key === key)
       const isRepeated = ofRequest.length >= USELESS_PER_REQUEST_MAX
+      isLimited = isRepeated || inGroup.length >= USELESS_PER_GROUP_MAX
       // A token that has been replaced meanwhile needs no fetch.
-      isPaused = tokens.has(token) && (isRepeated || inGroup.length >= USELESS_PER_GROUP_MAX)
+      isPaused = tokens.has(token) && isLimited
 
       if (isInvalid) {
-        // A revocation may have hit every token that was requested until now: a renewed one, and its successor too.
-        tokensLeft = (tokensLeft ?? (tokens.has(token) ? 2 : 3)) - 1
+        // A successor that the client already has may be revoked too, or so old that it expires in transit.
+        tokensLeft--
+        if (tokensLeft && tokens.has(token)) tokensLeft = 1
         return !!tokensLeft && !isPaused
       }
       // A subscription would end for good. And with `tokenFor`, the first rejection of each topic is expected.
@@ -89,6 +99,8 @@ export function createRenewal(
     async replace(token) {
       if (isPaused) await sleep(clock, RENEWAL_THROTTLE_MS, signal)
       if (tokens.has(token)) count()
+      // If this fetch fails, the current token is still worth the last attempt.
+      else if (tokensLeft === 1 && !isLimited) await renewal.renew().catch(() => {})
       tokens.invalidate(token)
       // A scheduled renewal may have replaced the token with one that was requested before this operation.
       isRenewed = tokens.generation > generation
@@ -99,7 +111,7 @@ export function createRenewal(
     },
     reset() {
       isRenewed = false
-      tokensLeft = undefined
+      tokensLeft = INVALID_TOKENS_MAX
     },
     succeeded() {
       for (const useless of counted.splice(0)) renewals.delete(useless)
