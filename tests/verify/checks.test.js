@@ -12,7 +12,7 @@ import {until} from '../browser/support/until.js'
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
 /** Without the variables of the make, the step and the `node --test` that run this file. */
-const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|CORE_ONLY|FAILURES|DURATIONS|.*SEED)$/
+const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|CORE_ONLY|FAILURES|MESSAGES|DURATIONS|.*SEED)$/
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !OUTER.test(name)))
 
 /** Results go to the new repository, but suites find what is installed for this one. */
@@ -155,6 +155,7 @@ for (const [runner, [command, files, expected]] of Object.entries(RUNNERS)) {
     if (output.includes('SKIPPED')) return t.skip(`needs ${runner}`)
     assert.ok(report.includes(FAILED), output)
     assert.match(output, /^The slowest tests, in seconds:\n +\d+\.\d {2}first: \S+\.(js|py):/m)
+    if (runner === 'vitest') assert.match(report, /^ {2}a\.test\.js: hangs\n {4}Test timed out/m)
     const paste = (command) => {
       writeFileSync(join(cwd, 'ran'), '')
       assert.equal(spawnSync('sh', ['-c', command], {cwd, env: {...ENV, ...OWN_TARGET}}).status, 2, command)

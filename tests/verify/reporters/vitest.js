@@ -1,7 +1,7 @@
 // A reporter for vitest that records failures and durations.
 import {relative} from 'node:path'
 
-import {patternOf, record, recordDuration} from './record.js'
+import {patternOf, record, recordDuration, recordMessage} from './record.js'
 
 export default class Records {
   onTestCaseResult(test) {
@@ -13,6 +13,7 @@ export default class Records {
       const file = relative('.', module.moduleId)
       for (const test of module.children.allTests('failed')) {
         record(`${file}: ${test.fullName}`, file, `--testNamePattern=${patternOf(namesOf(test).join(' '))}`)
+        recordMessage(`${file}: ${test.fullName}`, test.result().errors[0]?.message)
       }
       const hasCrashed = ['queued', 'pending'].includes(module.state())
       const hasErrors = [module, ...module.children.allSuites()].some((suite) => suite.errors().length > 0)
