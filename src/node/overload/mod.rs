@@ -1,18 +1,18 @@
 //! Overload control: decides when new clients get CPU time, and sheds those that have waited too long.
 //!
-//! A new client has two expensive [stages](AdmissionStage). Both run on the stream threads, in the same run queue as the deliveries to
-//! connected users. If any number of them could join that queue, deliveries would wait behind them all, and clients would
-//! time out just before their turn. Each stage therefore has an [`AdmissionQueue`] with a budget of CPU time. The budget is
-//! refilled once per *round*, the time that a task takes to get through the run queue.
+//! A new client has two expensive [stages](AdmissionStage). Both run on the stream threads, in the same run queue as
+//! the deliveries to connected users. If any number of them could join that queue, deliveries would wait behind them
+//! all, and clients would time out just before their turn. Each stage therefore has an [`AdmissionQueue`] with a budget
+//! of CPU time. The budget is refilled once per *round*, the time that a task takes to get through the run queue.
 //!
 //! - A delivery waits for only a few milliseconds of new clients' work, however many clients there are.
 //! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
 //! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
-//! - A client is shed only before a stage. The stages have separate budgets, so a client that has completed its handshake
-//!   doesn't wait behind the handshakes of others.
+//! - A client is shed only before a stage. Handshakes are admitted no faster than their streams can be opened, so the
+//!   clients that must wait do so before the node has spent anything on them.
 //!
-//! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends before they
-//! can be back. The limits on the number of connections are not here, but in the HTTP listener.
+//! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends
+//! before they can be back. The limits on the number of connections are not here, but in the HTTP listener.
 
 mod queue;
 #[cfg(test)]
@@ -64,20 +64,6 @@ pub(super) enum AdmissionStage {
     Handshake,
     /// The handler of a request for a stream, which checks the credentials and subscribes.
     OpenStream,
-}
-
-impl AdmissionStage {
-    /// The CPU time to add to this stage's budget: a share of `round_cpu_time`, which the whole process used during the
-    /// last pass through the run queue.
-    fn refill(self, round_cpu_time: Duration, threads: u32) -> Duration {
-        // Opening a stream causes more work later, such as its replay, which counts towards `round_cpu_time`. Streams
-        // get a smaller share and maximum, so that a storm of them can't inflate its own budget.
-        let (share, max) = match self {
-            Self::Handshake => (round_cpu_time / 4, 100 * CPU_REFILL_MIN),
-            Self::OpenStream => (round_cpu_time / 8, 10 * CPU_REFILL_MIN),
-        };
-        share.clamp(CPU_REFILL_MIN * threads, max * threads)
-    }
 }
 
 /// Admits a node's new clients, and keeps track of those that it has made wait.
@@ -217,7 +203,27 @@ impl Overload {
         if queue.longest_wait() >= OVERLOADED_AFTER_WAIT {
             self.state.lock().record_overload(Instant::now(), RETURN_SHORT);
         }
-        queue.refill(stage.refill(last_round_cpu_time, self.stream_threads))
+        queue.refill(self.refill_amount(stage, last_round_cpu_time))
+    }
+
+    /// The CPU time to add to a stage's budget: a share of `round_cpu_time`, which the whole process used during the
+    /// last pass through the run queue.
+    fn refill_amount(&self, stage: AdmissionStage, round_cpu_time: Duration) -> Duration {
+        // Opening a stream causes more work later, such as its replay, which counts towards `round_cpu_time`. Streams
+        // get a smaller share and maximum, so that a storm of them can't inflate its own budget.
+        let min = CPU_REFILL_MIN * self.stream_threads;
+        let for_streams = (round_cpu_time / 8).clamp(min, 10 * min);
+        let for_handshakes = (round_cpu_time / 4).clamp(min, 100 * min);
+
+        match stage {
+            AdmissionStage::OpenStream => for_streams,
+            // Admit as many handshakes as streams. Any more would only lengthen the queue of streams.
+            AdmissionStage::Handshake if self.streams.has_waiters() => {
+                let cost_ratio = self.handshakes.cpu_seconds_per_client() / self.streams.cpu_seconds_per_client();
+                for_handshakes.min(for_streams.mul_f64(cost_ratio))
+            }
+            AdmissionStage::Handshake => for_handshakes,
+        }
     }
 
     fn queue(&self, stage: AdmissionStage) -> &AdmissionQueue {
@@ -227,8 +233,9 @@ impl Overload {
         }
     }
 
-    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay. `reconnect_allowance` is
-    /// how much later the client may really be back: in a storm, it fails at every node, and reaches its longest backoff.
+    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay.
+    /// `reconnect_allowance` is how much later the client may really be back: in a storm, it fails at every node, and
+    /// reaches its longest backoff.
     fn schedule_retry(&self, interval: Duration, reconnect_allowance: Duration) -> Duration {
         let now = Instant::now();
         let mut state = self.state.lock();

@@ -3,9 +3,10 @@
 //! The budget is a token bucket of CPU seconds. An admission reserves what the step has recently cost, and is charged its
 //! measured cost afterwards. The queue therefore needs to know neither the speed of the core nor the type of the TLS key.
 //!
-//! Clients are admitted in order while the wait is short. In a long queue, that would serve every client just as it gives up.
-//! The oldest and the newest client then take turns. This is a variant of the adaptive LIFO in Ben Maurer's "Fail at Scale":
-//! pure LIFO would starve the oldest clients even of a short queue if the others keep returning, as clients that poll do.
+//! Clients are admitted in order if the whole queue can be served soon. In a longer queue, that would serve every
+//! client just as it gives up, so the newest client goes first. This is the adaptive LIFO of Ben Maurer's "Fail at
+//! Scale". The switch depends on the time to drain the queue, and not on the age of its oldest client: clients that
+//! poll keep returning, and would otherwise starve that client even in a short queue.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,11 +19,13 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
-use super::OVERLOADED_AFTER_WAIT;
 use crate::platform::thread_cpu_time;
 
 /// The weight of a new measurement in the moving average of the CPU time per admitted client.
 const COST_SMOOTHING_FACTOR: f64 = 1.0 / 8.0;
+
+/// The longest time that a queue may need to serve all of its clients, if it is to serve them in order of arrival.
+const FIFO_DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The limit on the total memory of queued requests. Anybody can fill the queue, since it comes before authentication.
 pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -146,13 +149,21 @@ impl AdmissionQueue {
 
     /// How long the oldest client in the queue has waited.
     pub(super) fn longest_wait(&self) -> Duration {
-        self.state.lock().longest_wait()
+        self.state.lock().waiters.values().next().map_or(Duration::ZERO, |oldest| oldest.arrived_at.elapsed())
     }
 
     /// The average time between two admissions since the queue was last empty.
     pub(super) fn admission_interval(&self) -> Option<Duration> {
-        let state = self.state.lock();
-        state.busy_since.elapsed().checked_div(state.admitted_while_busy)
+        self.state.lock().admission_interval()
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.state.lock().waiters.is_empty()
+    }
+
+    /// The moving average of the CPU seconds that one admitted client uses. It is always positive.
+    pub(super) fn cpu_seconds_per_client(&self) -> f64 {
+        self.state.lock().cpu_seconds_per_client
     }
 
     fn is_budget_low(&self, state: &State) -> bool {
@@ -189,9 +200,11 @@ impl State {
 
     /// Removes the waiter that is to be admitted next.
     fn pop(&mut self) -> Option<Waiter> {
-        let prefers_newest = self.longest_wait() >= OVERLOADED_AFTER_WAIT && self.admitted_while_busy.is_multiple_of(2);
+        let waiter_count = u32::try_from(self.waiters.len()).unwrap_or(u32::MAX);
+        let drain_time = self.admission_interval().unwrap_or_default().saturating_mul(waiter_count);
+
         let mut numbers = self.waiters.keys().copied();
-        let arrival_number = if prefers_newest { numbers.next_back() } else { numbers.next() }?;
+        let arrival_number = if drain_time > FIFO_DRAIN_TIME_MAX { numbers.next_back() } else { numbers.next() }?;
 
         self.admitted_while_busy = self.admitted_while_busy.wrapping_add(1);
         self.remove(arrival_number)
@@ -203,8 +216,8 @@ impl State {
         Some(waiter)
     }
 
-    fn longest_wait(&self) -> Duration {
-        self.waiters.values().next().map_or(Duration::ZERO, |oldest| oldest.arrived_at.elapsed())
+    fn admission_interval(&self) -> Option<Duration> {
+        self.busy_since.elapsed().checked_div(self.admitted_while_busy)
     }
 }
 

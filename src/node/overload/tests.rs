@@ -98,7 +98,7 @@ async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() 
 
         let served_quickly = outcome.waits.iter().filter(|wait| **wait < SECOND / 4).count();
         assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{stage:?}: {} of {capacity}", outcome.waits.len());
-        assert!(served_quickly >= capacity as usize * 4 / 10, "{stage:?}: {served_quickly} of {capacity}");
+        assert!(served_quickly >= capacity as usize * 8 / 10, "{stage:?}: {served_quickly} of {capacity}");
         assert!(outcome.shed > capacity as usize, "{stage:?}: {}", outcome.shed);
         assert!(
             outcome.longest_round <= CPU_BURST_PER_THREAD + 2 * step_cost,
@@ -148,6 +148,29 @@ async fn clients_that_keep_returning_do_not_starve_each_other() {
         overload.refill_and_admit(AdmissionStage::OpenStream, Duration::ZERO);
     }
     assert!(overload.is_overloaded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_client_is_shed_after_its_handshake_even_if_handshakes_are_cheaper_than_streams() {
+    let overload = Overload::new(1);
+    let connect = async || {
+        overload.admit_handshake(8 * SECOND).await?.cpu_time_used = MS / 10;
+        overload.admit_stream(1).await.expect("no handshake is wasted").cpu_time_used = MS;
+        Some(())
+    };
+    let clients: FuturesUnordered<_> = (0..8_000).map(|_| connect()).collect();
+    let mut outcomes = clients.collect::<Vec<_>>();
+
+    // Each round has the budget for one stream, so about 800 are opened before the other clients have waited too long.
+    let outcomes = loop {
+        if let Ok(outcomes) = timeout(10 * MS, &mut outcomes).await {
+            break outcomes;
+        }
+        overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
+        overload.refill_and_admit(AdmissionStage::OpenStream, Duration::ZERO);
+    };
+    let connected = outcomes.iter().flatten().count();
+    assert!(connected >= 750, "{connected}");
 }
 
 fn without_budget() -> Overload {
