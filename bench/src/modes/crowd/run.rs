@@ -226,7 +226,13 @@ impl<'a> Run<'a> {
 
         let present = self.crowd.tally().present;
         let logged = self.presence_log().await?.map_or(usize::MAX, |log| log.online(|_| true));
-        let online = self.online().await?.min(logged);
+        let online = match timeout(self.patience(), self.online()).await {
+            Ok(online) => online?.min(logged),
+            Err(_) => {
+                self.unfinished.push("the servers to say who is online".to_owned());
+                0
+            }
+        };
         if self.crowd.has_leavers() {
             self.dismiss_leavers().await?;
             self.wait_for_leaves().await?;
