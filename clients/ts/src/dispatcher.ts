@@ -75,7 +75,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
     const {cursor, start} = subscriber
     // A tail continues at a time, which doesn't tell a restored broker that the subscriber knows another epoch.
-    if (start?.kind === 'after-tail' && cursor && !isSameEpoch(id, cursor)) {
+    if (start?.kind === 'since' && cursor && !isSameEpoch(id, cursor)) {
       subscriber.cursor = id
       reportGap(subscriber, {requested: cursor, firstAvailable: id, reason: 'epoch', topics: []})
     }
@@ -98,7 +98,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     if (!attached.has(subscriber)) return false
     const verdict = classify(start, message)
     if (verdict !== 'restart') return verdict === 'deliver'
-    if (start.kind === 'tail') restart(subscriber)
+    if (start.kind !== 'early') restart(subscriber)
     // They move together, so that one more stream is enough.
     else for (const other of unsettled) if (other.start?.kind === 'early' && attached.has(other)) restart(other)
     return false
@@ -130,7 +130,9 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       // A deferred gap may move the subscriber to another stream.
       const isNew = attached.has(subscriber) && advance(subscriber, id) && attached.has(subscriber)
       // A cursor from before the start would bring a backlog to whoever resumes from it.
-      if (isNew && (isUpToDate || !subscriber.start || subscriber.cursor)) subscriber.cursor = id
+      const {start, cursor} = subscriber
+      const hasStarted = !start || (cursor ? isAfter(id, cursor) : isUpToDate)
+      if (isNew && hasStarted) subscriber.cursor = id
     }
   }
 
@@ -175,6 +177,12 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     const wasReplayed = isReplay
     recordDeletion(reported, topic, id, wasReplayed)
     for (const subscriber of attached.of(topic)) {
+      // Only a stream that begins at the subscriber's own time shows whether the deletion is older.
+      if (subscriber.start?.beginsEarlier) {
+        restart(subscriber)
+        continue
+      }
+
       unsettle(subscriber)
       // The deletion may be older than the call. If newer messages were deleted with the topic, there is a gap.
       const mayBeOlder = isStarting(subscriber)

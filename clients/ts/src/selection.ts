@@ -27,7 +27,11 @@ export type StartPosition =
       /** @internal Set if only the last messages are kept, so that newer ones may replace them while the stream opens. */
       readonly isWindow?: boolean
     }
-  | {readonly since: Date}
+  | {
+      readonly since: Date
+      /** @internal Set if the subscription shares a stream only with those of the same group. */
+      readonly group?: number
+    }
 
 /** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
 export function checkStartOptions(options: {readonly from?: StartPosition}): void {
@@ -83,9 +87,14 @@ export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof
   }
 }
 
-/** Subscriptions with the same key can start on one stream. All cursors share a key: duplicates are skipped. */
+/**
+ * Subscriptions with the same key can start on one stream. All cursors share a key, and so do all times: the stream
+ * begins at the oldest, and each subscription skips what comes before its own.
+ */
 export function startKey(from: StartPosition): string {
-  return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
+  if (typeof from === 'object' && 'after' in from) return 'after'
+  if (typeof from === 'object' && 'since' in from) return `since ${from.group}`
+  return JSON.stringify(from)
 }
 
 /**

@@ -21,9 +21,14 @@ export interface TimeSample {
 export interface Start {
   /**
    * `early`: the stream begins some time before the call. `exact`: it begins at the call. `joined`: it was live with
-   * these topics at the call. `tail`: it begins with the last messages. `after-tail`: it continues a tail.
+   * these topics at the call. `tail`: it begins with the last messages. `since`: it begins at or before a fixed `time`,
+   * which the application has chosen, or from which a tail continues.
    */
-  kind: 'early' | 'exact' | 'joined' | 'tail' | 'after-tail'
+  kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
+  /** With `since`: whether the stream begins earlier for another subscriber, so that its gaps may not concern this one. */
+  beginsEarlier?: boolean
+  /** Whether the application has chosen `time`. */
+  readonly isExplicit?: boolean
   /** On the monotonic clock. */
   readonly calledAt: number
   ageMs(): number
@@ -52,19 +57,21 @@ export interface RemoteCall {
   readonly createdAt?: string | undefined
 }
 
-/** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
+/** Returns `undefined` if a subscriber's start doesn't depend on a time. */
 export function createStart(
   {clock, states}: Context,
   {from, selection}: Subscriber,
   remote?: RemoteCall,
 ): Start | undefined {
   const isTail = typeof from === 'object' && 'last' in from && !from.isWindow
-  if ((from !== 'now' && !isTail) || !(selection.topics[0] || selection.patterns[0])) return undefined
+  const since = typeof from === 'object' && 'since' in from && from.since
+  if ((from !== 'now' && !isTail && !since) || !(selection.topics[0] || selection.patterns[0])) return undefined
+
   const delayMs = remote ? Math.max(0, clock.now() - remote.calledAt) : 0
   const calledAt = clock.now() - delayMs
   const elapsedMs = stopwatch(clock)
   const {sample} = states
-  return {
+  const start: Start = {
     kind: isTail ? 'tail' : 'early',
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
@@ -76,16 +83,18 @@ export function createStart(
     marginMs: Math.min(MARGIN_MS_MIN + 2 * (sample?.roundTripMs ?? Infinity), MARGIN_MS_MAX),
     connections: 0,
   }
+  return since ? {...start, kind: 'since', time: +new Date(since), newest: undefined, isExplicit: true} : start
 }
 
-/** The start of the subscriber that has waited longest. */
+/** The start at which a stream without a cursor has to begin. A stream of tails has none. */
 export function earliestStart(subscribers: Iterable<Subscriber>): Start | undefined {
-  return [...subscribers].flatMap(({start}) => start ?? []).sort((one, other) => one.calledAt - other.calledAt)[0]
+  const starts = [...subscribers].flatMap(({start}) => (start && start.kind !== 'tail' ? start : []))
+  return starts.sort((one, other) => (one.kind === 'since' ? one.time - other.time : one.calledAt - other.calledAt))[0]
 }
 
 /** Where a stream without a cursor has to begin. A node counts a duration from the arrival of the request. */
-export function positionOf({time, ageMs, marginMs}: Start): StartPosition {
-  return time ? {since: new Date(time)} : {after: `${Math.ceil(ageMs() + marginMs)}ms`}
+export function positionOf({kind, time, ageMs, marginMs}: Start): StartPosition {
+  return time || kind === 'since' ? {since: new Date(time)} : {after: `${Math.ceil(ageMs() + marginMs)}ms`}
 }
 
 /**
@@ -99,14 +108,19 @@ export function locateStarts(
   {time, receivedAt, roundTripMs}: TimeSample,
   requested: Start | undefined,
 ): boolean {
-  const hasMargin = requested && !requested.time
+  const hasMargin = requested && !requested.time && requested.kind !== 'since'
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
   const isTight =
     !hasMargin || requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX
   const exactUntil = requested && isInTime && isTight ? requested.calledAt + TOLERANCE_MS : -Infinity
   for (const subscriber of subscribers) {
     const {start} = subscriber
-    if (!start || start.kind === 'after-tail') continue
+    if (!start) continue
+    if (start.kind === 'since') {
+      if (requested) start.beginsEarlier = requested.time < groupOf(subscriber, start)
+      continue
+    }
+
     // A tail that opens promptly is taken as it is. Otherwise a burst just before the call could make it longer.
     if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === states.publishes)
       subscriber.start = undefined
@@ -126,8 +140,8 @@ export function locateStarts(
  * Decides about a message, or without one, about a gap, which has no time. `restart` means that only the
  * broker can decide, on a stream that begins at the call.
  */
-export function classify({kind, time, newest}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
-  if (!message) return kind === 'early' ? 'restart' : 'deliver'
+export function classify({kind, time, newest, beginsEarlier}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
+  if (!message) return kind === 'early' || beginsEarlier ? 'restart' : 'deliver'
   const isOld = !isNewer(message, newest) || Date.parse(message.createdAt) < time
   // A message from after the call may have pushed another such message out of the tail.
   if (kind === 'tail') return isOld || !time ? 'deliver' : 'restart'
@@ -139,7 +153,18 @@ export function classify({kind, time, newest}: Start, message?: Message): 'deliv
 export function rewind(subscriber: Subscriber): void {
   const {start} = subscriber
   subscriber.after = undefined
-  if (start?.kind !== 'tail') return
-  start.kind = 'after-tail'
-  subscriber.from = {since: new Date(start.time)}
+  if (start?.kind === 'tail') {
+    start.kind = 'since'
+    subscriber.from = {since: new Date(start.time)}
+  } else if (start?.kind === 'since') {
+    subscriber.from = {since: new Date(start.time), group: groupOf(subscriber, start)}
+  }
+}
+
+/**
+ * The earliest time at which a stream counts as beginning at a fixed start. The time of a call is an estimate, so it
+ * may be rounded, unless a gap could then concern messages that the subscriber has already received.
+ */
+function groupOf({cursor}: Subscriber, {time, isExplicit}: Start): number {
+  return cursor || isExplicit ? time : time - (time % TOLERANCE_MS)
 }

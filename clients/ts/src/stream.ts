@@ -121,7 +121,7 @@ export function openStream(
       ? selection.presence.map((topic) => sources.map(({dispatcher}) => dispatcher.list(topic, oldest)).find(Boolean))
       : []
     dispatcher.begin(selection, oldest, lists)
-    requested = !oldest && from === 'now' ? earliestStart(stream.positions.unsettled) : undefined
+    requested = oldest ? undefined : earliestStart(stream.positions.unsettled)
     const start = oldest ? {after: oldest} : requested ? positionOf(requested) : from
     // Older nodes ignore the versions, and send whole lists.
     const versions = lists.some(Boolean) ? `&presenceVersions=${lists.map((list) => list?.version).join('.')}` : ''
