@@ -35,8 +35,11 @@ export interface Dispatcher {
   has(subscriber: Subscriber): boolean
   /** Whether it has all of the stream's subscribers, and the stream selects exactly what they need. */
   matches(): boolean
-  /** Dispatches an event at position `id` to the subscribers that haven't received it. */
-  dispatch(type: string, body: unknown, id: Cursor): void
+  /**
+   * Dispatches an event at position `id` to the subscribers that haven't received it. Returns whether any of them has
+   * got a message.
+   */
+  dispatch(type: string, body: unknown, id: Cursor): boolean
   /** If a subscriber's queue is full, a promise that settles when all have space again. */
   drained(): Promise<unknown> | undefined
 }
@@ -104,18 +107,20 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     return false
   }
 
-  const deliver = (subscriber: Subscriber, message: Message, id: Cursor): void => {
+  /** Returns `false` if the subscriber skips the message. */
+  const deliver = (subscriber: Subscriber, message: Message, id: Cursor): boolean => {
     // A node that seemed to lag behind may have been rolled back.
     if (subscriber.after === subscriber.newest?.id && isNewer(message, subscriber.newest)) subscriber.after = undefined
-    if (!advance(subscriber, id, message.topic)) return
+    if (!advance(subscriber, id, message.topic)) return false
     // The topic exists again, so its next deletion is a new one.
     subscriber.deletions?.topics.delete(message.topic)
-    if (!admits(subscriber, message)) return
+    if (!admits(subscriber, message)) return false
 
     if (subscriber.start?.kind !== 'tail') subscriber.start = undefined
     subscriber.cursor = id
     runCallback(() => subscriber.message(message))
     if (subscriber.drained()) congested.add(subscriber)
+    return true
   }
 
   const reportGap = (subscriber: Subscriber, gap: Gap): void => {
@@ -259,12 +264,13 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     dispatch(type, body, id) {
       const event = body as Message & Gap
       const isNew = positions.reach(id)
+      let isDelivered = false
       if (!type.startsWith('repl.')) {
         reported.deletions?.topics.delete(event.topic)
         if (!event.end) ended.delete(event.topic)
         else if (selection.topics.includes(event.topic)) ended.add(event.topic)
         for (const subscriber of attached.of(event.topic))
-          if (isNew || !subscriber.shared) deliver(subscriber, event, id)
+          if ((isNew || !subscriber.shared) && deliver(subscriber, event, id)) isDelivered = true
       } else if (type === 'repl.topic') dispatchDeletion(event.topic, id)
       else if (type === 'repl.gap') dispatchGap(event, id)
       else if (type === 'repl.end') {
@@ -274,7 +280,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
           runCallback(() => subscriber.topicEnded(event.topic))
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
-        if (!snapshot) return
+        if (!snapshot) return false
         if (isPresenceCurrent) dispatchPresence(snapshot)
       } else if (type === 'repl.ready') {
         isReplay = false
@@ -284,6 +290,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       } else pass(id, false)
       isReplay ||= type === 'repl.poll'
       positions.cursor = id
+      return isDelivered
     },
     drained() {
       for (const subscriber of congested) if (!subscriber.drained()) congested.delete(subscriber)

@@ -60,6 +60,9 @@ export const UNREAD_MAX = 1_000
 export const MARGIN_MS_MIN = 1_000
 export const MARGIN_MS_MAX = 5_000
 
+/** After this much history that no subscriber wants, another round trip is likely to cost less than the rest. */
+export const SKIPPED_CHARS_MAX = 32_000
+
 /** A stream that begins at most this long before a call counts as beginning at the call. */
 export const TOLERANCE_MS = 100
 

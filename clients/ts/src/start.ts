@@ -149,6 +149,13 @@ export function classify({kind, time, newest, beginsEarlier}: Start, message?: M
   return kind === 'early' && !time ? 'restart' : 'deliver'
 }
 
+/** Whether a stream that has got to a message is so far from a start that one which begins there is worth a request. */
+export function isFarAhead({kind, time, beginsEarlier}: Start, {createdAt}: Message): boolean {
+  const aheadMs = time - Date.parse(createdAt)
+  // Early subscribers move together, while each fixed time needs a request of its own.
+  return beginsEarlier ? aheadMs > MARGIN_MS_MIN : kind === 'early' && aheadMs > 0
+}
+
 /** Prepares a subscriber for a stream that begins at its call. */
 export function rewind(subscriber: Subscriber): void {
   const {start} = subscriber

@@ -4,7 +4,7 @@ import type {Context} from './context.js'
 import {oldestOf} from './cursor.js'
 import {createDispatcher, parse, type Dispatcher} from './dispatcher.js'
 import {RefusedError, type UnavailableError} from './error.js'
-import {HELD_BACK_MS_MAX, SHORT_LIFE_MS, TOLERANCE_MS} from './limits.js'
+import {HELD_BACK_MS_MAX, SHORT_LIFE_MS, SKIPPED_CHARS_MAX, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
@@ -24,6 +24,8 @@ export interface StreamOwner {
   changed(): void
   /** A subscriber has to move to a stream that begins at its call of `subscribe`. */
   restart(subscriber: Subscriber): void
+  /** A connection replays much history that no subscriber wants, and has got to this message. */
+  skipAhead(stream: Stream, message: Message): void
   /** An attempt has failed, and the stream will retry unless it is closed. Returns how long it may wait at most. */
   failed(stream: Stream, error: UnavailableError, diagnosis?: Diagnosis): number
   /** The broker or an intermediary refused the stream for good. It has ended. */
@@ -141,6 +143,17 @@ export function openStream(
     let hasOpened = false
     let isTooLate = false
     let sample: TimeSample
+    let skippedChars = 0
+
+    const countSkipped = (message: Message, chars: number): void => {
+      // Any replacement repeats the messages of one round trip.
+      const isHistory = Date.parse(message.createdAt) < sample.time - sample.roundTripMs - TOLERANCE_MS
+      if (isHistory) skippedChars += chars
+      if (skippedChars < SKIPPED_CHARS_MAX || signal.aborted) return
+      skippedChars = 0
+      owner.skipAhead(stream, message)
+    }
+
     return {
       response: (received) => (context.states.sample = sample = received),
       event({type, data, id}) {
@@ -167,7 +180,8 @@ export function openStream(
           dispatcher.releasePresence()
           setState({kind: 'live', ...route})
         }
-        dispatcher.dispatch(type, body, id)
+        const isDelivered = dispatcher.dispatch(type, body, id)
+        if (!isDelivered) countSkipped(body as Message, data.length)
         if (type === 'repl.auth') onTokenEnded()
         return (body as Partial<Message>).createdAt
       },

@@ -4,9 +4,10 @@ import {isSameEpoch} from './cursor.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
 import {HANDOVER_MS, MERGE_PAUSE_MS, STREAMS_MAX} from './limits.js'
+import type {Message} from './message.js'
 import {SEPARATE_STREAMS} from './runtime.js'
 import {startKey, type StartPosition} from './selection.js'
-import {rewind} from './start.js'
+import {isFarAhead, rewind} from './start.js'
 import type {ConnectionState} from './state.js'
 import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
 import type {Subscriber} from './subscriber.js'
@@ -47,6 +48,8 @@ export function createStreams(
   const added = new Set<Subscriber>()
   /** Subscribers for which there was no stream. They are visited again only after a stream has changed. */
   const waiting = new Set<Subscriber>()
+  /** A subscriber causes only one `skipAhead`, since the merge that follows it replays some history too. */
+  const skippedAhead = new WeakSet<Subscriber>()
   let hasStreamChanged = false
   let isScheduled = false
   /** Callers of `renewed`. */
@@ -158,19 +161,48 @@ export function createStreams(
     return suspects
   }
 
+  /** Opens a stream for some subscribers of a disbanded one. */
+  const reopen = (from: StartPosition, subscribers: readonly Subscriber[], isRenewed?: boolean): void => {
+    if (!subscribers[0]) return
+    // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
+    const {after} = subscribers[0]
+    const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
+    for (const subscriber of subscribers) stream.add(subscriber)
+    streams.add(stream)
+  }
+
   /** The subscribers can't share a stream, perhaps because of one. Retries each half on its own. */
   const retryHalves = (from: StartPosition, subscribers: readonly Subscriber[], isRenewed?: boolean): void => {
     resumeMerging()
-    for (const half of halve(subscribers)) {
-      // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
-      const after = half[0]?.after
-      const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
-      for (const subscriber of half) stream.add(subscriber)
-      streams.add(stream)
-    }
+    for (const half of halve(subscribers)) reopen(from, half, isRenewed)
   }
 
   const split = (stream: Stream): void => retryHalves(stream.from, disband(stream))
+
+  /**
+   * Lets the subscribers that are ahead of a stream continue from their own positions. The stream may have begun with
+   * a safety margin, or at the old cursor of a quiet topic.
+   */
+  const skipAhead = (stream: Stream, message: Message): void => {
+    const starting: Subscriber[] = []
+    const ahead: Subscriber[] = []
+    const behind: Subscriber[] = []
+    for (const subscriber of stream.positions.all) {
+      if (subscriber.start && isFarAhead(subscriber.start, message)) starting.push(subscriber)
+      else if (stream.positions.isAhead(subscriber, message.id)) ahead.push(subscriber)
+      else behind.push(subscriber)
+    }
+
+    const skipping = [...starting, ...ahead]
+    if (skipping.every((subscriber) => skippedAhead.has(subscriber))) return
+    for (const subscriber of skipping) skippedAhead.add(subscriber)
+
+    if (successor?.replaces.includes(stream)) dropSuccessor()
+    disband(stream)
+    for (const subscriber of starting) owner.restart(subscriber)
+    reopen(stream.from, ahead)
+    reopen(stream.from, behind)
+  }
 
   /** Narrows down what an intermediary rejects, so that the other subscribers don't wait for it. */
   const isolate = (stream: Stream, {status}: UnavailableError): void => {
@@ -240,6 +272,7 @@ export function createStreams(
       rewind(subscriber)
       added.add(subscriber)
     },
+    skipAhead,
     refused(stream, refusal) {
       const {error} = refusal
       denial.clear()
