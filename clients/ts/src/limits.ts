@@ -113,6 +113,12 @@ export const RENEWAL_THROTTLE_MS = 1_000
 /** An operation fails at the latest when this many of its tokens were invalid. */
 export const INVALID_TOKENS_MAX = 4
 
+/** How long a stream keeps asking for a token that hasn't expired. A sign-in library may still be renewing its own. */
+export const EXPIRY_GRACE_MS = 15_000
+
+/** How often the backoff doubles meanwhile. By default, a renewed token is then noticed within 3.2 s. */
+export const EXPIRY_DOUBLINGS_MAX = 4
+
 // Publishing
 
 /** The size of a request, until one has timed out. */

@@ -1,4 +1,4 @@
-import type {UnavailableError} from './error.js'
+import type {RefusedError, UnavailableError} from './error.js'
 
 /** `batch`: messages from separate calls, which the client has put together. `publish`: any other publish. */
 export type RequestKind = 'publish' | 'batch' | 'stream' | 'other'
@@ -84,6 +84,11 @@ export function isTemporary(status: number): boolean {
 /** Whether another token might be accepted. A topic for which a token has no right at all is "not found". */
 export function isAboutToken({status, response}: UnavailableError): boolean {
   return status === 401 || status === 403 || response?.problem['code'] === 'topic-not-found'
+}
+
+/** Whether the broker says that the token has expired. No code tells that, and this device's clock may be wrong. */
+export function isExpiry({code, problem}: RefusedError): boolean {
+  return code === 'invalid-token' && `${problem['detail']}`.includes('has expired')
 }
 
 /** The topic or pattern for which the broker has rejected a stream's credentials, if its problem document names one. */

@@ -1,6 +1,8 @@
 import type {Context} from './context.js'
 import type {UnavailableError} from './error.js'
 import {
+  EXPIRY_DOUBLINGS_MAX,
+  EXPIRY_GRACE_MS,
   INVALID_TOKENS_MAX,
   RENEWAL_THROTTLE_MS,
   RENEWAL_WINDOW_MS,
@@ -42,6 +44,8 @@ export interface Renewal {
   replace(token: string | undefined): Promise<void>
   /** Fetches a token for a gateway. The old one stays until then, and if that fails: the broker hasn't refused it. */
   renew(): Promise<unknown>
+  /** Even the new token has expired. Returns how long to wait before asking for another, or `undefined` to give up. */
+  expiryWaitMs(): number | undefined
   /** The next rejection counts as the first. */
   reset(): void
   /** The operation has succeeded, so its new tokens were of use. */
@@ -49,7 +53,7 @@ export interface Renewal {
 }
 
 export function createRenewal(
-  {tokens, needs, clock, renewals}: Context,
+  {tokens, needs, clock, renewals, backoffMs}: Context,
   {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
   const {generation} = tokens
@@ -62,6 +66,8 @@ export function createRenewal(
   /** What a fetch for the last failure counts as. */
   let next: UselessRenewal
   const counted: UselessRenewal[] = []
+  /** Set while the application returns expired tokens. */
+  let grace: {readonly endsAt: number; waits: number} | undefined
 
   const count = (): void => {
     counted.push(next)
@@ -87,6 +93,7 @@ export function createRenewal(
       isPaused = tokens.has(token) && isLimited
 
       if (isInvalid) {
+        if (grace) return false
         // A successor that the client already has may be revoked too, or so old that it expires in transit.
         tokensLeft--
         if (tokensLeft && tokens.has(token)) tokensLeft = 1
@@ -109,7 +116,14 @@ export function createRenewal(
       count()
       return tokens.renew()
     },
+    expiryWaitMs() {
+      if (method !== 'stream' || !tokens.mayChange) return undefined
+      grace ??= {endsAt: clock.now() + EXPIRY_GRACE_MS, waits: 0}
+      const leftMs = grace.endsAt - clock.now()
+      return leftMs > 0 ? Math.min(leftMs, backoffMs(Math.min(++grace.waits, EXPIRY_DOUBLINGS_MAX))) : undefined
+    },
     reset() {
+      grace = undefined
       isRenewed = false
       tokensLeft = INVALID_TOKENS_MAX
     },

@@ -4,7 +4,7 @@ import {send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
-import {decide, isAboutToken, type Decision, type RequestKind} from './policy.js'
+import {decide, isAboutToken, isExpiry, type Decision, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
@@ -15,6 +15,8 @@ export interface Diagnosis {
   readonly denial?: RefusedError | undefined
   /** Whether this request keeps failing while others reach the broker. */
   readonly isRejected?: boolean
+  /** The broker's rejection, if the application keeps returning an expired token. */
+  readonly expiry?: RefusedError | undefined
 }
 
 /** An operation that is tried at one node after another. */
@@ -119,6 +121,17 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       await renewal.replace(token)
       continue
     }
+
+    const expiryWaitMs = action === 'fail' && refusal && isExpiry(refusal) ? renewal.expiryWaitMs() : undefined
+    if (expiryWaitMs !== undefined) {
+      const {generation} = tokens
+      await pause(expiryWaitMs, unavailable('no-way', '`token`', refusal), {url, expiry: refusal})
+      throwIfAborted(signal)
+      // Streams that wait at the same time share a fetch.
+      if (tokens.generation === generation) tokens.invalidate(token)
+      continue
+    }
+
     if (action === 'split' || action === 'abandon') operation.onContentRejected?.(error)
     if (action !== 'retry') throw refusal ?? error
 

@@ -261,6 +261,8 @@ export function createStreams(
     },
     failed(stream, error, diagnosis) {
       if (stream.isRejected) isolate(stream, error)
+      // The stream keeps trying, but `refreshToken` reports the rejection at once.
+      if (diagnosis?.expiry) for (const settle of renewals.splice(0)) settle(diagnosis.expiry)
       return denial.record(diagnosis)
     },
     changed() {
@@ -313,6 +315,7 @@ export function createStreams(
     replace(change) {
       if (change === 'refresh') wakeIfDenied()
       for (const stream of all()) {
+        if (change === 'refresh' && waitsForApplication(stream)) stream.wake(false)
         // A request that is still on its way might be refused for the rights of before.
         if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
         else stream.replace(stream.nextNodes)
@@ -334,6 +337,11 @@ export function createStreams(
       successor = undefined
     },
   }
+}
+
+/** Whether a stream is offline for lack of a token or an address. */
+function waitsForApplication({state}: Stream): boolean {
+  return state.kind === 'offline' && state.error.code === 'no-way'
 }
 
 function isOutdated({mustReplace, dispatcher}: Stream): boolean {

@@ -35,6 +35,8 @@ const JWT = /^eyJ\S+\.\S+\.\S*$/
 export interface TokenProvider {
   /** Whether tokens come from a function, so that one can be replaced. */
   readonly isFetched: boolean
+  /** Whether asking again later may bring another token. A hub also fetches the fixed token of a tab. */
+  mayChange: boolean
   /** The user of the latest token, as {@link userOf} names them; `undefined` before the first. */
   user: string | undefined
   /** How often the user has changed. */
@@ -132,6 +134,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
 
   const tokens: TokenProvider = {
     isFetched,
+    mayChange: isFetched,
     user: isFetched ? undefined : userOf(token),
     userChanges: 0,
     refreshes: 0,

@@ -72,6 +72,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   /** A tab has connected, or is still open. */
   const onHello = (name: string, options: HubOptions): void => {
     transport ??= open(options)
+    if (context) context.tokens.mayChange = !!options.isFetched
     if (context && options.hasMetBroker) context.states.hasMetBroker = true
     post(name, {kind: 'welcome', hub, now: clock.now()})
     const tab = tabs.get(name) ?? join(name)

@@ -63,6 +63,8 @@ export type SubscriptionEvent = readonly [
 /** Options that can be cloned. */
 export interface HubOptions {
   readonly hasToken: boolean
+  /** Whether the tab's tokens come from a function. Older tabs don't send it. */
+  readonly isFetched?: boolean
   /** Whether a broker has ever answered the tab, or one of its former hubs. */
   readonly hasMetBroker?: boolean
   /** The user's id, for brokers that require no token. */

@@ -139,6 +139,7 @@ export function createHubTransport(
     const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
     const sent: HubOptions = {
       hasToken: tokens.isFetched || token !== undefined,
+      isFetched: tokens.isFetched,
       hasMetBroker: states.hasMetBroker,
       as: userId,
       compress,
