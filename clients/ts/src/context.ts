@@ -56,7 +56,7 @@ export function createContext({
     clock,
     fetch,
     nodes: createNodes(url, clock, backoffMs),
-    tokens: createTokenProvider(needs?.fetch ?? token, clock, timeoutMs),
+    tokens: createTokenProvider(needs?.fetch ?? token, clock, timeoutMs, backoffMs),
     needs,
     renewals: new Set(),
     states: createStateStore(clock),

@@ -16,7 +16,7 @@ interface Publish extends Outgoing {
   /** Whether it must not be tried again after this wait. */
   isLate(waitMs: number): boolean
   /** If it had to wait for others: the only user in whose name it is sent. */
-  user?: string
+  user?: string | undefined
   hasUserChanged(): boolean
   /** The result of the `latest` value that replaces it. */
   successor?: Promise<Acknowledgement>
@@ -68,6 +68,7 @@ export function createOutbox(
     const busy = destinations.get(topic)
     const destination = busy ?? open(topic)
     const release = tokens.hold()
+    const {presumedUser} = tokens
     const stopListening = onAbort(signal, (reason) => line.reject(reason))
     const line = destination.queue.add({
       json,
@@ -91,7 +92,7 @@ export function createOutbox(
     else if (busy)
       tokens.get().then(
         (token) => (line.user = userOf(token)),
-        () => {},
+        () => (line.user = presumedUser),
       )
     return line.result
   }

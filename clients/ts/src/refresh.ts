@@ -20,6 +20,8 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   if (!parts) throw new TypeError('refreshToken needs a client of createClient or createSharedClient')
   const [{tokens, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
+  tokens.presumedUser = undefined
+  tokens.retryAt = 0
   tokens.discard('expiring')
   // No new token will tell whether the user is the same.
   if (isIdle || !tokens.user) tokens.notify('user')

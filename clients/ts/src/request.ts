@@ -61,6 +61,7 @@ export function request(
   const need = needs ? needOf(init) : {}
   needs?.open.add(need)
   const release = tokens.hold()
+  const {presumedUser} = tokens
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
       user = userOf(token)
@@ -89,7 +90,7 @@ export function request(
       }
     },
     pause: async (ms, error) => {
-      sender = user
+      sender ??= user ?? presumedUser
       isInDoubt ||= error.status !== 429
       if (!isInDoubt) limitedMs += Math.min(ms, error.retryMs)
       ms = waitMs(ms, error)

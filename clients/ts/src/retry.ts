@@ -83,7 +83,9 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     }
     // The application's `url` or `token` has failed, so nothing was sent.
     if (!node) {
-      await pause(backoffMs(failures++), error)
+      // All operations follow the backoff of the token route, so that they share its next fetch.
+      const tokenWaitMs = tokens.retryAt - clock.now()
+      await pause(tokenWaitMs > 0 ? tokenWaitMs : backoffMs(failures++), error)
       continue
     }
 

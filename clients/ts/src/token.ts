@@ -39,6 +39,10 @@ export interface TokenProvider {
   mayChange: boolean
   /** The user of the latest token, as {@link userOf} names them; `undefined` before the first. */
   user: string | undefined
+  /** The same, unless the client was idle or `refreshToken` was called since. A call that gets no token is this user's. */
+  presumedUser?: string | undefined
+  /** After a failed fetch, `get` repeats its error until this time. Set it to 0 if a fetch may succeed now. */
+  retryAt: number
   /** How often the user has changed. */
   userChanges: number
   /** How often `refreshToken` was called. */
@@ -69,7 +73,7 @@ export interface TokenProvider {
   notify(change: TokenChange): void
 }
 
-export function createTokenProvider(source: TokenSource | undefined, clock: Clock, timeoutMs: number): TokenProvider {
+export function createTokenProvider(source: TokenSource | undefined, clock: Clock, timeoutMs: number, backoffMs: (failures: number) => number = () => 0): TokenProvider {
   const isFetched = typeof source === 'function'
   const listeners = new Set<(change: TokenChange) => void>()
   let token = isFetched ? undefined : checkToken(source)
@@ -80,6 +84,9 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   let round = 0
   /** Until then, the token is not forgotten. Only a backend's is kept: it acts for no single user. */
   let keepUntil = 0
+  /** How many fetches in a row have left the client without a token, and the error of the last. */
+  let failures = 0
+  let lastError: unknown
   /** The token that is being fetched. */
   let pending: Promise<string> | undefined
   let resolve: (token: string) => void
@@ -111,6 +118,8 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   }
 
   const fail = (error: unknown): void => {
+    lastError = error
+    if (token === undefined) tokens.retryAt = clock.now() + backoffMs(failures++)
     reject(error)
     scheduleRenewal()
   }
@@ -128,6 +137,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   const renewAfterMs = (): number => (Number(claimsOf(token).exp) * 1_000 - clock.date()) * RENEW_AFTER
 
   const forget = (): void => {
+    tokens.presumedUser = undefined
     if (clock.date() < keepUntil) scheduleRenewal()
     else tokens.discard(token === undefined ? reason : 'first')
   }
@@ -136,18 +146,23 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     isFetched,
     mayChange: isFetched,
     user: isFetched ? undefined : userOf(token),
+    retryAt: 0,
     userChanges: 0,
     refreshes: 0,
     generation: 0,
     holders: 0,
     hold(isFresh) {
+      if (isFresh) tokens.retryAt = 0
       if (!tokens.holders++ || isFresh) forget()
       return () => {
         if (!--tokens.holders) pending = undefined
         if (!tokens.holders || isFresh) forget()
       }
     },
-    get: async () => token ?? renew(),
+    async get() {
+      if (!pending && clock.now() < tokens.retryAt) throw lastError
+      return token ?? renew()
+    },
     renew,
     has: (other) => other === token,
     set(next) {
@@ -157,7 +172,10 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
       token = next
       hasSeenJwt ||= JWT.test(next)
       reason = 'expiring'
+      failures = 0
+      tokens.retryAt = 0
       tokens.user = userOf(next)
+      tokens.presumedUser = tokens.user
       keepUntil = claimsOf(next).repl?.service ? clock.date() + renewAfterMs() : 0
       if (pending) resolve(next)
       scheduleRenewal()

@@ -58,6 +58,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   /** The network changed, or the page was asleep. */
   const wakeUp = (networkChanged: boolean): void => {
     nodes.retryAll()
+    tokens.retryAt = 0
     if (networkChanged) context.buffering.notBefore = 0
     for (const streams of all()) streams.wake(networkChanged)
   }

@@ -126,6 +126,8 @@ export function createHubTransport(
   const resolveOption = async (what: 'url' | 'token', reason?: string, need: Need = {}): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
+    // The hub has a backoff of its own.
+    tokens.retryAt = 0
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
