@@ -155,7 +155,11 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
       if (isFresh) tokens.retryAt = 0
       if (!tokens.holders++ || isFresh) forget()
       return () => {
-        if (!--tokens.holders) pending = undefined
+        tokens.holders--
+        if (!tokens.holders && pending) {
+          pending = undefined
+          reject(new Error('the client is idle'))
+        }
         if (!tokens.holders || isFresh) forget()
       }
     },

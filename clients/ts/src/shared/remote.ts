@@ -49,7 +49,9 @@ export function createHubTransport(
   let releaseToken: () => void
   /** Whether the hub has yet to be told that rights have changed. */
   let mustRefresh = false
-  /** How often the user has changed since a token was last tried. */
+  /** How often the tab has gone from no subscription to one. */
+  let activations = 0
+  /** How often the user has changed since a token was last tried, or the application last subscribed or refreshed. */
   let untriedUsers = 0
 
   /** Waits for the token, then connects, or sends the hub what it doesn't know. */
@@ -137,6 +139,21 @@ export function createHubTransport(
     return tokens.renew().finally(() => needs?.open.delete(need))
   }
 
+  const answer = async (question: ToTab & {kind: 'ask'}): Promise<void> => {
+    const {id, what, reason, selection} = question
+    const activationsBefore = activations
+    const result = await resolveOption(what, reason, selection).then(
+      (value) => ({value}),
+      (error) => ({error: String(error)}),
+    )
+
+    // The token may be the next user's, which is not for this hub.
+    if (question.hub !== hub) return
+    // A page that replaces its only subscription is idle for a moment, which cancels the fetch.
+    if ('error' in result && activations > activationsBefore) return answer(question)
+    post({kind: 'answer', to: id, ...result})
+  }
+
   const ping = (): number => {
     const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
     const sent: HubOptions = {
@@ -157,7 +174,10 @@ export function createHubTransport(
     if (change === 'user') {
       untriedUsers++
       leave()
-    } else mustRefresh = true
+    } else {
+      untriedUsers = 0
+      mustRefresh = true
+    }
     sync()
   })
 
@@ -167,7 +187,11 @@ export function createHubTransport(
     },
     add(subscriber) {
       subscriber.start = createStart(context, subscriber)
-      if (!subscribers.size) releaseToken = tokens.hold(true)
+      if (!subscribers.size) {
+        releaseToken = tokens.hold(true)
+        activations++
+      }
+      untriedUsers = 0
       subscribers.set(++count, subscriber)
       ids.set(subscriber, count)
       unsent.set(count, subscriber)
@@ -216,15 +240,7 @@ export function createHubTransport(
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
       } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
-      else if (message.kind === 'ask') {
-        const {id, what, reason, selection} = message
-        // The token may be the next user's, which is not for this hub.
-        const reply = (answer: object): unknown => message.hub === hub && post({kind: 'answer', to: id, ...answer})
-        resolveOption(what, reason, selection).then(
-          (value) => reply({value}),
-          (error) => reply({error: String(error)}),
-        )
-      }
+      else if (message.kind === 'ask') void answer(message)
     },
   }
 }
