@@ -23,6 +23,10 @@ export type Need = Partial<Record<'topics' | 'presence' | 'publish', readonly st
 export interface Needs {
   /** Those of the open subscriptions and pending requests. */
   readonly open: Set<Need>
+  /** The topics that the latest token was asked to allow reading. */
+  asked: readonly string[]
+  /** Whether the last stream with other topics was rejected, so that the next will probably need a new token too. */
+  expectsRejection?: boolean
   /** Records a successful request. */
   succeeded(need: Need): void
   /** Asks the application for a token that allows these topics. */
@@ -34,18 +38,26 @@ export function createNeeds(tokenFor: (request: TokenRequest) => string | Promis
   /** The topics of the last successful publishes, newest first. */
   let recent: string[] = []
 
-  return {
+  const needs: Needs = {
     open,
+    asked: [],
     succeeded({publish = []}) {
       recent = [...new Set([...publish, ...recent])].slice(0, RECENT_TOPICS_MAX)
     },
-    fetch: (reason) =>
-      tokenFor({
+    fetch(reason) {
+      needs.asked = [...open].flatMap(readTopicsOf)
+      return tokenFor({
         reason,
-        subscribe: [...new Set([...open].flatMap(({topics = [], presence = []}) => [...topics, ...presence]))],
+        subscribe: [...new Set(needs.asked)],
         publish: [...new Set([...open, {publish: recent}].flatMap(({publish = []}) => publish))],
-      }),
+      })
+    },
   }
+  return needs
+}
+
+export function readTopicsOf({topics = [], presence = []}: Need): string[] {
+  return [...topics, ...presence]
 }
 
 /** @internal Requests that manage a topic need a permission that the client never asks for. */

@@ -110,7 +110,7 @@ export function createRenewal(
       else if (tokensLeft === 1 && !isLimited) await renewal.renew().catch(() => {})
       tokens.invalidate(token)
       // A scheduled renewal may have replaced the token with one that was requested before this operation.
-      isRenewed = tokens.generation > generation
+      isRenewed = tokens.currentGeneration > generation
     },
     renew() {
       count()

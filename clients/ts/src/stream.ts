@@ -6,6 +6,7 @@ import {createDispatcher, parse, type Dispatcher} from './dispatcher.js'
 import {RefusedError, type UnavailableError} from './error.js'
 import {HELD_BACK_MS_MAX, SHORT_LIFE_MS, SKIPPED_CHARS_MAX, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
+import {readTopicsOf} from './needs.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
 import type {KeptLists} from './presence-snapshot.js'
@@ -90,7 +91,7 @@ export function openStream(
   replaces: readonly Stream[],
   isRenewed = false,
 ): Stream {
-  const {clock, tokens, backoffMs} = context
+  const {clock, tokens, needs, backoffMs} = context
   let dispatcher = createDispatcher(owner.restart)
   const abort = new AbortController()
   const {signal} = abort
@@ -103,6 +104,8 @@ export function openStream(
   let lists: KeptLists = []
   /** The generation of the connection's token. */
   let generation = 0
+  /** With `tokenFor`: whether the connection selects a topic that no token was requested for. */
+  let hasNewTopic = false
   let attempts = 0
   /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -161,6 +164,7 @@ export function openStream(
         if (!hasOpened) {
           attempts = 0
           stream.isRejected = false
+          if (needs && hasNewTopic) needs.expectsRejection = false
           owner.opened(stream)
           isTooLate = !locateStarts(context, stream.positions.unsettled, sample, requested)
           if (isTooLate) return stream.reconnect()
@@ -196,7 +200,7 @@ export function openStream(
     stream.url = url
     stream.nextNodes = []
     stream.mustReplace = false
-    if (tokens.has(token)) generation = tokens.generation
+    if (tokens.has(token)) generation = tokens.currentGeneration
     // The first attempt is already in this state.
     if (attempts > 0 || stream.state.kind !== 'connecting') setState({kind: 'connecting', attempt: attempts})
     attempts++
@@ -210,8 +214,16 @@ export function openStream(
       tokens.invalidate(token)
     }
     connection = streamOrPoll(context, url, begin(), token, sink(markHealthy, onTokenEnded), signal)
+
+    // Fetching the next token alongside the attempt saves a round trip.
+    hasNewTopic = !!needs && readTopicsOf(selection).some((topic) => !needs.asked.includes(topic))
+    if (hasNewTopic && needs?.expectsRejection) tokens.prefetch('refused').catch(() => {})
+
     try {
       await connection.ended
+    } catch (error) {
+      if (needs && hasNewTopic && (error as UnavailableError).status === 403) needs.expectsRejection = true
+      throw error
     } finally {
       connection = undefined
       cancelMove()

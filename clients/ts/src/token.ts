@@ -47,8 +47,10 @@ export interface TokenProvider {
   userChanges: number
   /** How often `refreshToken` was called. */
   refreshes: number
-  /** Increases when the token is dropped. A token of a later generation than now is therefore requested after now. */
+  /** Increases with `discard` and `prefetch`. A token of a later generation than now is therefore requested after now. */
   generation: number
+  /** The generation of the token that `get` returns. It lags behind during a prefetch. */
+  currentGeneration: number
   /** How many hold the token. */
   holders: number
   /**
@@ -60,6 +62,8 @@ export interface TokenProvider {
   get(): Promise<string | undefined>
   /** Fetches the next token. The current one stays until then, and if that fails. */
   renew(): Promise<string | undefined>
+  /** Like `renew`, but replaces a fetch in progress. If the current token is refused meanwhile, this is its successor. */
+  prefetch(reason: TokenReason): Promise<string | undefined>
   /** Whether this token has been neither replaced nor dropped. */
   has(token: string | undefined): boolean
   /** Adopts a token. Fetches in progress are ignored. */
@@ -94,23 +98,23 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   /** Cancels the only timer: the limit of a fetch, or else the renewal. */
   let cancel = (): void => {}
 
-  const renew = async (): Promise<string | undefined> => {
+  const renew = async (why?: TokenReason): Promise<string | undefined> => {
     if (!isFetched) return token
     if (pending) return pending
     const fetched = (pending = new Promise((...settle) => ([resolve, reject] = settle)))
-    void fetchToken()
+    void fetchToken(why)
     return fetched
   }
 
   /** An answer that comes after the limit still counts, unless another came first. */
-  const fetchToken = async (): Promise<void> => {
+  const fetchToken = async (why = reason): Promise<void> => {
     const asked = round
     cancel()
     cancel = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
     try {
       // A proxy's "Bad Gateway" looks like the placeholder of a program whose broker asks for no tokens.
-      const form = hasSeenJwt ? JWT : reason === 'refused' ? /^\S+$/ : TOKEN
-      const next = checkToken(await (source as Exclude<TokenSource, string>)(reason), form)
+      const form = hasSeenJwt ? JWT : why === 'refused' ? /^\S+$/ : TOKEN
+      const next = checkToken(await (source as Exclude<TokenSource, string>)(why), form)
       if (asked === round) tokens.set(next ?? '')
     } catch (error) {
       if (asked === round) fail(error)
@@ -136,6 +140,13 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
 
   const renewAfterMs = (): number => (Number(claimsOf(token).exp) * 1_000 - clock.date()) * RENEW_AFTER
 
+  const dropToken = (why: TokenReason): void => {
+    token = undefined
+    tokens.currentGeneration = tokens.generation
+    reason = why
+    keepUntil = 0
+  }
+
   const forget = (): void => {
     tokens.presumedUser = undefined
     if (clock.date() < keepUntil) scheduleRenewal()
@@ -150,6 +161,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     userChanges: 0,
     refreshes: 0,
     generation: 0,
+    currentGeneration: 0,
     holders: 0,
     hold(isFresh) {
       if (isFresh) tokens.retryAt = 0
@@ -168,12 +180,19 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
       return token ?? renew()
     },
     renew,
+    prefetch(why) {
+      round++
+      tokens.generation++
+      if (pending) void fetchToken(why)
+      return renew(why)
+    },
     has: (other) => other === token,
     set(next) {
       const before = token
       const {user} = tokens
       round++
       token = next
+      tokens.currentGeneration = tokens.generation
       hasSeenJwt ||= JWT.test(next)
       reason = 'expiring'
       failures = 0
@@ -190,14 +209,16 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
       if (!isFetched) return
       round++
       tokens.generation++
-      token = undefined
-      reason = why
-      keepUntil = 0
+      dropToken(why)
       cancel()
       if (pending) void fetchToken()
     },
     invalidate(refused) {
-      if (token === refused) tokens.discard('refused')
+      if (token === refused) {
+        const isPrefetching = pending && tokens.currentGeneration < tokens.generation
+        if (isPrefetching) dropToken('refused')
+        else tokens.discard('refused')
+      }
       return isFetched
     },
     listen(listener) {

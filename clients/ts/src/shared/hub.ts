@@ -1,6 +1,7 @@
 import {createContext, type Context} from '../context.js'
 import {UnavailableError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
+import {readTopicsOf, type TokenRequest} from '../needs.js'
 import {randomKey} from '../publish.js'
 import {union} from '../selection.js'
 import type {Subscriber} from '../subscriber.js'
@@ -44,6 +45,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       if (!name || !tab) throw tabUnavailable('there is no tab to ask')
       tab.pending.set(++lastRequestId, {resolve, reject})
       const selection = union(allSubscribers().map(({selection}) => selection))
+      if (what === 'token' && context?.needs) context.needs.asked = readTopicsOf(selection)
       post(name, {kind: 'ask', hub, id: lastRequestId, what, reason, selection})
     })
 
@@ -53,9 +55,10 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     if (states) post(name, {kind: 'state', hub, state: packState(states.state), aheadMs: states.aheadMs})
   }
 
-  const open = ({hasToken, numbers: timings, ...options}: HubOptions): Transport => {
+  const open = ({hasToken, hasTokenFor, numbers: timings, ...options}: HubOptions): Transport => {
     const token = hasToken ? {token: (reason: string) => askTab<string>('token', reason)} : {}
-    context = createContext({...timings, ...token, ...options, clock, url: () => askTab<string[]>('url')})
+    const tokenFor = hasTokenFor ? {tokenFor: ({reason}: TokenRequest) => askTab<string>('token', reason)} : {}
+    context = createContext({...timings, ...token, ...tokenFor, ...options, clock, url: () => askTab<string[]>('url')})
     context.states.listen(() => {
       for (const name of tabs.keys()) sendState(name)
     })

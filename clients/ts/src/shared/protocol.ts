@@ -65,6 +65,8 @@ export interface HubOptions {
   readonly hasToken: boolean
   /** Whether the tab's tokens come from a function. Older tabs don't send it. */
   readonly isFetched?: boolean
+  /** Whether that function is `tokenFor`. Older tabs don't send it. */
+  readonly hasTokenFor?: boolean
   /** Whether a broker has ever answered the tab, or one of its former hubs. */
   readonly hasMetBroker?: boolean
   /** The user's id, for brokers that require no token. */

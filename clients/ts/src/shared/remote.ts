@@ -9,6 +9,7 @@ import {retry} from '../retry.js'
 import {sleep} from '../signal.js'
 import {createStart} from '../start.js'
 import {runCallback, type Subscriber} from '../subscriber.js'
+import type {TokenReason} from '../token.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
@@ -133,10 +134,13 @@ export function createHubTransport(
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
-    needs?.open.add(need)
-    // With `tokenFor`, a fetch that this tab has begun by itself lacks the topics of the others.
-    if (reason === 'refused' || (reason === 'expiring' && needs)) tokens.discard(reason)
-    return tokens.renew().finally(() => needs?.open.delete(need))
+    if (needs) {
+      // A fetch that this tab has begun by itself lacks the topics of the others.
+      needs.open.add(need)
+      return tokens.prefetch(reason as TokenReason).finally(() => needs.open.delete(need))
+    }
+    if (reason === 'refused') tokens.discard(reason)
+    return tokens.renew()
   }
 
   const answer = async (question: ToTab & {kind: 'ask'}): Promise<void> => {
@@ -159,6 +163,7 @@ export function createHubTransport(
     const sent: HubOptions = {
       hasToken: tokens.isFetched || token !== undefined,
       isFetched: tokens.isFetched,
+      hasTokenFor: !!needs,
       hasMetBroker: states.hasMetBroker,
       as: userId,
       compress,
