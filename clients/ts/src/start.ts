@@ -140,7 +140,10 @@ export function locateStarts(
  * Decides about a message, or without one, about a gap, which has no time. `restart` means that only the
  * broker can decide, on a stream that begins at the call.
  */
-export function classify({kind, time, newest, beginsEarlier}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
+export function classify(
+  {kind, time, newest, beginsEarlier}: Start,
+  message?: Message,
+): 'deliver' | 'skip' | 'restart' {
   if (!message) return kind === 'early' || beginsEarlier ? 'restart' : 'deliver'
   const isOld = !isNewer(message, newest) || Date.parse(message.createdAt) < time
   // A message from after the call may have pushed another such message out of the tail.

@@ -77,7 +77,12 @@ export interface TokenProvider {
   notify(change: TokenChange): void
 }
 
-export function createTokenProvider(source: TokenSource | undefined, clock: Clock, timeoutMs: number, backoffMs: (failures: number) => number = () => 0): TokenProvider {
+export function createTokenProvider(
+  source: TokenSource | undefined,
+  clock: Clock,
+  timeoutMs: number,
+  backoffMs: (failures: number) => number = () => 0,
+): TokenProvider {
   const isFetched = typeof source === 'function'
   const listeners = new Set<(change: TokenChange) => void>()
   let token = isFetched ? undefined : checkToken(source)
