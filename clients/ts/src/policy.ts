@@ -87,8 +87,8 @@ export function isAboutToken({status, response}: UnavailableError): boolean {
 }
 
 /** Whether the broker says that the token has expired. No code tells that, and this device's clock may be wrong. */
-export function isExpiry({code, problem}: RefusedError): boolean {
-  return code === 'invalid-token' && `${problem['detail']}`.includes('has expired')
+export function isExpiry({code, message}: RefusedError): boolean {
+  return code === 'invalid-token' && message.includes('has expired')
 }
 
 /** The topic or pattern for which the broker has rejected a stream's credentials, if its problem document names one. */

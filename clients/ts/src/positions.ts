@@ -22,8 +22,6 @@ export interface Positions {
   reach(id: Cursor): boolean
   /** Moves the cursor that the settled subscribers show to the application. */
   pass(id: Cursor): void
-  /** Whether an earlier connection has brought a subscriber beyond `id`. */
-  isAhead(subscriber: Subscriber, id: Cursor): boolean
   /** The cursors from which the subscribers have to resume. */
   cursors(): (Cursor | undefined)[]
   /** Moves the stream to the start of a new connection. Each subscriber keeps its position. */
@@ -69,10 +67,6 @@ export function createPositions(): Positions {
     },
     pass(id) {
       shared.cursor = shared.after ?? id
-    },
-    isAhead(subscriber, id) {
-      const {after} = subscriber.shared ? shared : subscriber
-      return !!after && isAfter(after, id)
     },
     cursors: () => distinct().map(({after}) => after ?? positions.cursor),
     restart(cursor) {

@@ -66,8 +66,9 @@ export function createRenewal(
   /** What a fetch for the last failure counts as. */
   let next: UselessRenewal
   const counted: UselessRenewal[] = []
-  /** Set while the application returns expired tokens. */
-  let grace: {readonly endsAt: number; waits: number} | undefined
+  /** How often the operation has waited for a token that hasn't expired, and when it gives up. */
+  let expiryWaits = 0
+  let graceEndsAt = 0
 
   const count = (): void => {
     counted.push(next)
@@ -93,11 +94,10 @@ export function createRenewal(
       isPaused = tokens.has(token) && isLimited
 
       if (isInvalid) {
-        if (grace) return false
         // A successor that the client already has may be revoked too, or so old that it expires in transit.
         tokensLeft--
-        if (tokensLeft && tokens.has(token)) tokensLeft = 1
-        return !!tokensLeft && !isPaused
+        if (tokensLeft > 0 && tokens.has(token)) tokensLeft = 1
+        return tokensLeft > 0 && !isPaused
       }
       // A subscription would end for good. And with `tokenFor`, the first rejection of each topic is expected.
       const mustWait = problem && ((method === 'stream' && forbiddenName(problem)) || (needs && !isRepeated))
@@ -117,13 +117,13 @@ export function createRenewal(
       return tokens.renew()
     },
     expiryWaitMs() {
-      if (method !== 'stream' || !tokens.mayChange) return undefined
-      grace ??= {endsAt: clock.now() + EXPIRY_GRACE_MS, waits: 0}
-      const leftMs = grace.endsAt - clock.now()
-      return leftMs > 0 ? Math.min(leftMs, backoffMs(Math.min(++grace.waits, EXPIRY_DOUBLINGS_MAX))) : undefined
+      if (!expiryWaits) graceEndsAt = clock.now() + EXPIRY_GRACE_MS
+      expiryWaits++
+      const mayWait = method === 'stream' && tokens.mayChange && clock.now() < graceEndsAt
+      return mayWait ? backoffMs(Math.min(expiryWaits, EXPIRY_DOUBLINGS_MAX)) : undefined
     },
     reset() {
-      grace = undefined
+      expiryWaits = 0
       isRenewed = false
       tokensLeft = INVALID_TOKENS_MAX
     },

@@ -2,7 +2,7 @@
 // little earlier, and the client skips what is older than the call in cluster time: see docs/protocol.md.
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
-import {isNewer, type Cursor, type Place} from './cursor.js'
+import {isNewer, type Place} from './cursor.js'
 import {CONNECTIONS_MAX, DRIFT_MAX, MARGIN_MS_MAX, MARGIN_MS_MIN, SKEW_MS_MAX, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
@@ -27,13 +27,13 @@ export interface Start {
   kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
   /** With `since`: whether the stream begins earlier for another subscriber, so that its gaps may not concern this one. */
   beginsEarlier?: boolean
-  /** Whether the application has chosen `time`. */
-  readonly isExplicit?: boolean
+  /** With `since`: a stream that begins at this time or later counts as beginning at `time`. By default, it is `time`. */
+  roundedTime?: number
   /** On the monotonic clock. */
   readonly calledAt: number
   ageMs(): number
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
-  isLate: boolean
+  isLate?: boolean
   /** Messages up to this one are older than the call, even if `time` can't tell. */
   readonly newest: Place | undefined
   /** The client's count of publishes at the call. */
@@ -47,43 +47,31 @@ export interface Start {
   connections: number
 }
 
-/** A call of `subscribe` in another tab. The names are part of the protocol between tabs. */
-export interface RemoteCall {
-  /** On the hub's clock. */
-  readonly calledAt: number
-  /** The newest message that the tab had published or received. */
-  readonly acknowledged: Cursor | undefined
-  /** When that message was created. Older tabs don't send it. */
-  readonly createdAt?: string | undefined
-}
-
-/** Returns `undefined` if a subscriber's start doesn't depend on a time. */
-export function createStart(
-  {clock, states}: Context,
-  {from, selection}: Subscriber,
-  remote?: RemoteCall,
-): Start | undefined {
+/**
+ * Returns `undefined` if a subscriber's start doesn't depend on a time.
+ *
+ * @param delayMs How long ago the call was, if it was in another tab.
+ */
+export function createStart({clock, states}: Context, {from, selection}: Subscriber, delayMs = 0): Start | undefined {
   const isTail = typeof from === 'object' && 'last' in from && !from.isWindow
   const since = typeof from === 'object' && 'since' in from && from.since
   if ((from !== 'now' && !isTail && !since) || !(selection.topics[0] || selection.patterns[0])) return undefined
 
-  const delayMs = remote ? Math.max(0, clock.now() - remote.calledAt) : 0
   const calledAt = clock.now() - delayMs
   const elapsedMs = stopwatch(clock)
   const {sample} = states
-  const start: Start = {
-    kind: isTail ? 'tail' : 'early',
+  return {
+    kind: since ? 'since' : isTail ? 'tail' : 'early',
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
-    isLate: !!remote,
-    newest: remote ? {...remote, id: remote.acknowledged ?? ''} : states.newest,
+    newest: since ? undefined : states.newest,
     publishes: states.publishes,
-    time: 0,
+    // A time of 0 counts as unknown.
+    time: since ? +new Date(since) || 1 : 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
     marginMs: Math.min(MARGIN_MS_MIN + 2 * (sample?.roundTripMs ?? Infinity), MARGIN_MS_MAX),
     connections: 0,
   }
-  return since ? {...start, kind: 'since', time: +new Date(since), newest: undefined, isExplicit: true} : start
 }
 
 /** The start at which a stream without a cursor has to begin. A stream of tails has none. */
@@ -93,8 +81,8 @@ export function earliestStart(subscribers: Iterable<Subscriber>): Start | undefi
 }
 
 /** Where a stream without a cursor has to begin. A node counts a duration from the arrival of the request. */
-export function positionOf({kind, time, ageMs, marginMs}: Start): StartPosition {
-  return time || kind === 'since' ? {since: new Date(time)} : {after: `${Math.ceil(ageMs() + marginMs)}ms`}
+export function positionOf({time, ageMs, marginMs}: Start): StartPosition {
+  return time ? {since: new Date(time)} : {after: `${Math.ceil(ageMs() + marginMs)}ms`}
 }
 
 /**
@@ -108,7 +96,7 @@ export function locateStarts(
   {time, receivedAt, roundTripMs}: TimeSample,
   requested: Start | undefined,
 ): boolean {
-  const hasMargin = requested && !requested.time && requested.kind !== 'since'
+  const hasMargin = requested && !requested.time
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
   const isTight =
     !hasMargin || requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX
@@ -117,7 +105,7 @@ export function locateStarts(
     const {start} = subscriber
     if (!start) continue
     if (start.kind === 'since') {
-      if (requested) start.beginsEarlier = requested.time < groupOf(subscriber, start)
+      if (requested) start.beginsEarlier = requested.time < (start.roundedTime ?? start.time)
       continue
     }
 
@@ -153,10 +141,9 @@ export function classify(
 }
 
 /** Whether a stream that has got to a message is so far from a start that one which begins there is worth a request. */
-export function isFarAhead({kind, time, beginsEarlier}: Start, {createdAt}: Message): boolean {
-  const aheadMs = time - Date.parse(createdAt)
+export function isFarAhead({start}: Subscriber, message: Message): boolean {
   // Early subscribers move together, while each fixed time needs a request of its own.
-  return beginsEarlier ? aheadMs > MARGIN_MS_MIN : kind === 'early' && aheadMs > 0
+  return start?.beginsEarlier ? Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN : start?.kind === 'early'
 }
 
 /** Prepares a subscriber for a stream that begins at its call. */
@@ -165,16 +152,10 @@ export function rewind(subscriber: Subscriber): void {
   subscriber.after = undefined
   if (start?.kind === 'tail') {
     start.kind = 'since'
+    // The time of a call is an estimate anyway. But no gap may concern messages that the subscriber has received.
+    if (!subscriber.cursor) start.roundedTime = start.time - (start.time % TOLERANCE_MS)
     subscriber.from = {since: new Date(start.time)}
   } else if (start?.kind === 'since') {
-    subscriber.from = {since: new Date(start.time), group: groupOf(subscriber, start)}
+    subscriber.from = {since: new Date(start.time), group: start.roundedTime ?? start.time}
   }
-}
-
-/**
- * The earliest time at which a stream counts as beginning at a fixed start. The time of a call is an estimate, so it
- * may be rounded, unless a gap could then concern messages that the subscriber has already received.
- */
-function groupOf({cursor}: Subscriber, {time, isExplicit}: Start): number {
-  return cursor || isExplicit ? time : time - (time % TOLERANCE_MS)
 }

@@ -1,6 +1,6 @@
 import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
 import type {Context} from './context.js'
-import {isSameEpoch} from './cursor.js'
+import {isAfter, isSameEpoch} from './cursor.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
 import {HANDOVER_MS, MERGE_PAUSE_MS, STREAMS_MAX} from './limits.js'
@@ -161,47 +161,41 @@ export function createStreams(
     return suspects
   }
 
-  /** Opens a stream for some subscribers of a disbanded one. */
-  const reopen = (from: StartPosition, subscribers: readonly Subscriber[], isRenewed?: boolean): void => {
-    if (!subscribers[0]) return
-    // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
-    const {after} = subscribers[0]
-    const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
-    for (const subscriber of subscribers) stream.add(subscriber)
-    streams.add(stream)
-  }
-
-  /** The subscribers can't share a stream, perhaps because of one. Retries each half on its own. */
-  const retryHalves = (from: StartPosition, subscribers: readonly Subscriber[], isRenewed?: boolean): void => {
+  /** Opens a stream for each group of subscribers, which can't share one. */
+  const reopen = (from: StartPosition, groups: readonly Subscriber[][], isRenewed?: boolean): void => {
     resumeMerging()
-    for (const half of halve(subscribers)) reopen(from, half, isRenewed)
+    for (const group of groups) {
+      if (!group[0]) continue
+      // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
+      const {after} = group[0]
+      const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
+      for (const subscriber of group) stream.add(subscriber)
+      streams.add(stream)
+    }
   }
 
-  const split = (stream: Stream): void => retryHalves(stream.from, disband(stream))
+  const split = (stream: Stream): void => reopen(stream.from, halve(disband(stream)))
 
   /**
    * Lets the subscribers that are ahead of a stream continue from their own positions. The stream may have begun with
    * a safety margin, or at the old cursor of a quiet topic.
    */
   const skipAhead = (stream: Stream, message: Message): void => {
-    const starting: Subscriber[] = []
+    const isAhead = (subscriber: Subscriber): boolean => {
+      const {after = message.id} = subscriber.shared ?? subscriber
+      return isAfter(after, message.id) || isFarAhead(subscriber, message)
+    }
+    if (!subscribersOf(stream).some((subscriber) => isAhead(subscriber) && !skippedAhead.has(subscriber))) return
+
     const ahead: Subscriber[] = []
     const behind: Subscriber[] = []
-    for (const subscriber of stream.positions.all) {
-      if (subscriber.start && isFarAhead(subscriber.start, message)) starting.push(subscriber)
-      else if (stream.positions.isAhead(subscriber, message.id)) ahead.push(subscriber)
+    for (const subscriber of disband(stream)) {
+      if (isAhead(subscriber)) skippedAhead.add(subscriber)
+      if (isFarAhead(subscriber, message)) owner.restart(subscriber)
+      else if (isAhead(subscriber)) ahead.push(subscriber)
       else behind.push(subscriber)
     }
-
-    const skipping = [...starting, ...ahead]
-    if (skipping.every((subscriber) => skippedAhead.has(subscriber))) return
-    for (const subscriber of skipping) skippedAhead.add(subscriber)
-
-    if (successor?.replaces.includes(stream)) dropSuccessor()
-    disband(stream)
-    for (const subscriber of starting) owner.restart(subscriber)
-    reopen(stream.from, ahead)
-    reopen(stream.from, behind)
+    reopen(stream.from, [ahead, behind])
   }
 
   /** Narrows down what an intermediary rejects, so that the other subscribers don't wait for it. */
@@ -290,7 +284,7 @@ export function createStreams(
       const lost = culpritsOf(stream, refusal)
       const others = disband(stream).filter((subscriber) => !lost.includes(subscriber))
       if (others[0]) {
-        retryHalves(stream.from, others, !others.some((subscriber) => needsNewerToken(subscriber, refusal)))
+        reopen(stream.from, halve(others), !others.some((subscriber) => needsNewerToken(subscriber, refusal)))
         if (!lost[0]) return
       }
 

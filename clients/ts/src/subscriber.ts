@@ -19,7 +19,7 @@ export interface Subscriber {
   /** A message from before its call that its node didn't have yet, so that `after` was moved ahead to it. */
   newest?: Place
   /** Set while it shares its position with the other subscribers that are up to date. */
-  shared?: Pick<Subscriber, 'cursor'> | undefined
+  shared?: Pick<Subscriber, 'cursor' | 'after'> | undefined
   /** Set until its stream has passed the call of `subscribe`. */
   start?: Start | undefined
   /** The generation of the client's token when it began. Only a later token is known to have all of its permissions. */

@@ -16,6 +16,9 @@ export type TokenSource = string | ((reason: TokenReason) => string | Promise<st
  */
 export type TokenChange = 'token' | 'refresh' | 'user'
 
+/** What a fetch is rejected with when the last holder releases the token. */
+export const FETCH_CANCELLED = new Error('the client is idle')
+
 /** Fraction of its lifetime after which a token is replaced. */
 const RENEW_AFTER = 0.8
 
@@ -175,7 +178,7 @@ export function createTokenProvider(
         tokens.holders--
         if (!tokens.holders && pending) {
           pending = undefined
-          reject(new Error('the client is idle'))
+          reject(FETCH_CANCELLED)
         }
         if (!tokens.holders || isFresh) forget()
       }

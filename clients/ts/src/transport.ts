@@ -1,7 +1,7 @@
 import type {Context} from './context.js'
 import type {RefusedError, ReplError} from './error.js'
 import {isEmpty} from './selection.js'
-import {createStart, type RemoteCall} from './start.js'
+import {createStart} from './start.js'
 import type {ConnectionState} from './state.js'
 import {createStreams, type Streams} from './streams.js'
 import {runCallback, type Subscriber} from './subscriber.js'
@@ -9,7 +9,7 @@ import {onWakeup} from './wakeup.js'
 
 /** Source of events for a client's subscriptions: its own streams, or a stream shared between tabs. */
 export interface Transport {
-  add(subscriber: Subscriber, call?: RemoteCall): void
+  add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
   /** Each resolves when its streams use no outdated token, or with an error if the broker refuses the new one. */
   renewed(): Promise<ReplError | undefined>[]
@@ -65,8 +65,8 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
 
   const shared = createStreams(context, changed, refused)
   const transport: Transport = {
-    add(subscriber, call) {
-      subscriber.start = createStart(context, subscriber, call)
+    add(subscriber) {
+      subscriber.start ??= createStart(context, subscriber)
       if (!subscribers.size) {
         releaseToken = tokens.hold(true)
         stopListening = onWakeup(wakeUp)

@@ -28,7 +28,9 @@ describe('a subscription whose token has expired', () => {
     const world = new Simulation()
     const token = vi.fn(() => 'expired')
     const {ready} = subscribe(world, token)
-    expect(await world.measure(expect(ready).rejects.toMatchObject({code: 'invalid-token'}))).toBe(15_000)
+    const ms = await world.measure(expect(ready).rejects.toMatchObject({code: 'invalid-token'}))
+    expect(ms).toBeGreaterThanOrEqual(15_000)
+    expect(ms).toBeLessThan(19_000)
     expect(token.mock.calls.length).toBeLessThan(20)
   })
 

@@ -1,12 +1,21 @@
 import {createContext, type Context} from '../context.js'
 import {UnavailableError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
-import {readTopicsOf, type TokenRequest} from '../needs.js'
+import {readTopicsOf} from '../needs.js'
 import {randomKey} from '../publish.js'
 import {union} from '../selection.js'
+import {createStart, type Start} from '../start.js'
 import type {Subscriber} from '../subscriber.js'
 import {createPollableClock} from './pollable-clock.js'
-import {packError, packState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
+import {
+  packError,
+  packState,
+  type SubscriptionEvent,
+  type HubOptions,
+  type RemoteCall,
+  type ToHub,
+  type ToTab,
+} from './protocol.js'
 
 /** Sends a message to a tab. */
 export type Post = (tab: string, message: ToTab) => void
@@ -55,10 +64,15 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     if (states) post(name, {kind: 'state', hub, state: packState(states.state), aheadMs: states.aheadMs})
   }
 
-  const open = ({hasToken, hasTokenFor, numbers: timings, ...options}: HubOptions): Transport => {
-    const token = hasToken ? {token: (reason: string) => askTab<string>('token', reason)} : {}
-    const tokenFor = hasTokenFor ? {tokenFor: ({reason}: TokenRequest) => askTab<string>('token', reason)} : {}
-    context = createContext({...timings, ...token, ...tokenFor, ...options, clock, url: () => askTab<string[]>('url')})
+  const open = (options: HubOptions): Transport => {
+    context = createContext({
+      ...options.numbers,
+      ...options,
+      ...(options.hasToken && {token: (reason) => askTab<string>('token', reason)}),
+      ...(options.hasTokenFor && {tokenFor: ({reason}) => askTab<string>('token', reason)}),
+      clock,
+      url: () => askTab<string[]>('url'),
+    })
     context.states.listen(() => {
       for (const name of tabs.keys()) sendState(name)
     })
@@ -75,8 +89,11 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   /** A tab has connected, or is still open. */
   const onHello = (name: string, options: HubOptions): void => {
     transport ??= open(options)
-    if (context) context.tokens.mayChange = !!options.isFetched
-    if (context && options.hasMetBroker) context.states.hasMetBroker = true
+    if (context) {
+      // This tab is now the one that is asked for tokens.
+      context.tokens.mayChange = !!options.isFetched
+      context.states.hasMetBroker ||= !!options.hasMetBroker
+    }
     post(name, {kind: 'welcome', hub, now: clock.now()})
     const tab = tabs.get(name) ?? join(name)
     tabs.delete(name)
@@ -139,7 +156,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       if (message.kind === 'add') {
         const subscriber = forward(name, tab, message)
         tab.subscribers.set(message.at, subscriber)
-        transport?.add(subscriber, message.call)
+        if (context && message.call) subscriber.start = createRemoteStart(context, subscriber, message.call)
+        transport?.add(subscriber)
       } else if (message.kind === 'remove') {
         const subscriber = tab.subscribers.get(message.at)
         tab.subscribers.delete(message.at)
@@ -169,6 +187,11 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 /** The name of the lock that a tab holds as long as it lives. */
 export function tabLock(tab: string): string {
   return `repl tab ${tab}`
+}
+
+function createRemoteStart(context: Context, subscriber: Subscriber, call: RemoteCall): Start | undefined {
+  const start = createStart(context, subscriber, Math.max(0, context.clock.now() - call.calledAt))
+  return start && {...start, isLate: true, newest: {...call, id: call.acknowledged ?? ''}}
 }
 
 /** `no-way` is the code for a failure to get a broker address or a token. */

@@ -1,6 +1,6 @@
+import type {Cursor} from '../cursor.js'
 import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from '../error.js'
 import type {Selection, StartPosition} from '../selection.js'
-import type {RemoteCall} from '../start.js'
 import type {ConnectionState} from '../state.js'
 import type {ClientOptions} from '../options.js'
 
@@ -28,6 +28,16 @@ export type ToHub =
   /** The user's rights have changed. Streams continue with this token, or with the cookie if there is none. */
   | {readonly kind: 'refresh'; readonly token: string | undefined}
   | {readonly kind: 'bye'}
+
+/** A tab's call of `subscribe`. */
+export interface RemoteCall {
+  /** On the hub's clock. */
+  readonly calledAt: number
+  /** The newest message that the tab had published or received. */
+  readonly acknowledged: Cursor | undefined
+  /** When that message was created. Older tabs don't send it. */
+  readonly createdAt?: string | undefined
+}
 
 /** Messages from the hub to a tab. `hub` identifies it, so that messages of a former hub are ignored. */
 export type ToTab =

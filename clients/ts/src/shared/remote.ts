@@ -9,7 +9,7 @@ import {retry} from '../retry.js'
 import {sleep} from '../signal.js'
 import {createStart} from '../start.js'
 import {runCallback, type Subscriber} from '../subscriber.js'
-import type {TokenReason} from '../token.js'
+import {FETCH_CANCELLED, type TokenReason} from '../token.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
@@ -50,8 +50,6 @@ export function createHubTransport(
   let releaseToken: () => void
   /** Whether the hub has yet to be told that rights have changed. */
   let mustRefresh = false
-  /** How often the tab has gone from no subscription to one. */
-  let activations = 0
   /** How often the user has changed since a token was last tried, or the application last subscribed or refreshed. */
   let untriedUsers = 0
 
@@ -129,8 +127,6 @@ export function createHubTransport(
   const resolveOption = async (what: 'url' | 'token', reason?: string, need: Need = {}): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
-    // The hub has a backoff of its own.
-    tokens.retryAt = 0
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
@@ -143,30 +139,26 @@ export function createHubTransport(
     return tokens.renew()
   }
 
-  const answer = async (question: ToTab & {kind: 'ask'}): Promise<void> => {
-    const {id, what, reason, selection} = question
-    const activationsBefore = activations
-    const result = await resolveOption(what, reason, selection).then(
-      (value) => ({value}),
-      (error) => ({error: String(error)}),
-    )
-
+  const answer = (question: ToTab & {kind: 'ask'}): void => {
     // The token may be the next user's, which is not for this hub.
-    if (question.hub !== hub) return
-    // A page that replaces its only subscription is idle for a moment, which cancels the fetch.
-    if ('error' in result && activations > activationsBefore) return answer(question)
-    post({kind: 'answer', to: id, ...result})
+    const reply = (result: object): unknown =>
+      question.hub === hub && post({kind: 'answer', to: question.id, ...result})
+    resolveOption(question.what, question.reason, question.selection).then(
+      (value) => reply({value}),
+      // A page that replaces its only subscription is idle for a moment.
+      (error) => (error === FETCH_CANCELLED ? answer(question) : reply({error: String(error)})),
+    )
   }
 
   const ping = (): number => {
-    const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
+    const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} = options
     const sent: HubOptions = {
-      hasToken: tokens.isFetched || token !== undefined,
+      hasToken: tokens.isFetched || options.token !== undefined,
       isFetched: tokens.isFetched,
       hasTokenFor: !!needs,
       hasMetBroker: states.hasMetBroker,
-      as: userId,
-      compress,
+      as: options.as,
+      compress: options.compress,
       transport: options.transport,
       numbers: {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} as HubOptions['numbers'],
     }
@@ -192,10 +184,7 @@ export function createHubTransport(
     },
     add(subscriber) {
       subscriber.start = createStart(context, subscriber)
-      if (!subscribers.size) {
-        releaseToken = tokens.hold(true)
-        activations++
-      }
+      if (!subscribers.size) releaseToken = tokens.hold(true)
       untriedUsers = 0
       subscribers.set(++count, subscriber)
       ids.set(subscriber, count)
@@ -245,7 +234,7 @@ export function createHubTransport(
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
       } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
-      else if (message.kind === 'ask') void answer(message)
+      else if (message.kind === 'ask') answer(message)
     },
   }
 }
