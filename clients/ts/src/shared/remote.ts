@@ -130,13 +130,10 @@ export function createHubTransport(
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
-    if (needs) {
-      // A fetch that this tab has begun by itself lacks the topics of the others.
-      needs.open.add(need)
-      return tokens.prefetch(reason as TokenReason).finally(() => needs.open.delete(need))
-    }
-    if (reason === 'refused') tokens.discard(reason)
-    return tokens.renew()
+    // The tab's own renewal will do, except with `tokenFor`, where it lacks the topics of the other tabs.
+    if (reason === 'expiring' && !needs) return tokens.renew()
+    needs?.open.add(need)
+    return tokens.prefetch(reason as TokenReason).finally(() => needs?.open.delete(need))
   }
 
   const answer = (question: ToTab & {kind: 'ask'}): void => {
