@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Client, Cluster, hub, with_timeout};
 use crate::repository::root;
 
-const RELEASED: [&str; 6] = ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85"];
+const RELEASED: [&str; 7] = ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100"];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)

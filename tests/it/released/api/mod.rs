@@ -91,6 +91,7 @@ fn type_of<T>(_: &T) -> PhantomData<T> {
 
 // Each later release that added something has a file of its own.
 mod added_in_0f0bc1d5;
+mod added_in_a7eee100;
 mod auth;
 mod broker;
 mod broker_frame;
