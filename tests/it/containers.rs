@@ -5,9 +5,10 @@ use std::fs;
 use std::time::Duration;
 
 use repl::config::{Fallback, SETTINGS, Settings, duration};
+use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::Cluster;
 use crate::repository::read;
 
@@ -56,6 +57,24 @@ fn check(variables: &BTreeMap<String, String>) {
     let output = command.output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{variables:?}: {text}");
+}
+
+/// The environment of a Compose service that runs the image.
+fn service_variables(service: &Value) -> BTreeMap<String, String> {
+    let own = service["environment"].as_object().expect("variables");
+    variables(own.iter().map(|(name, value)| (name.clone(), value.as_str().expect("a string").to_owned())))
+}
+
+/// Asserts that a node in a Compose file has valid settings, a volume for its data, and enough time to shut down.
+fn check_service(file: &Value, service: &Value, variables: &BTreeMap<String, String>) {
+    check(variables);
+
+    let (volume, path) = text(service, "/volumes/0").split_once(':').expect("a volume");
+    assert!(file["volumes"].as_object().is_some_and(|volumes| volumes.contains_key(volume)));
+    assert_eq!(path, variables["REPL_DATA_DIR"]);
+
+    let grace = duration(text(service, "/stop_grace_period")).expect("a time");
+    assert!(grace > drain_window() + SHUTDOWN_MARGIN, "{grace:?}");
 }
 
 fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
@@ -121,27 +140,73 @@ fn the_nodes_of_the_compose_file_find_each_other() {
     let services = file["services"].as_object().expect("services");
     let names: Vec<&str> = services.keys().map(String::as_str).collect();
     for (name, service) in services {
-        let own = service["environment"].as_object().expect("variables");
-        let own = own.iter().map(|(name, value)| (name.clone(), value.as_str().expect("a string").to_owned()));
-        let variables = variables(own);
-        check(&variables);
+        let variables = service_variables(service);
+        check_service(&file, service, &variables);
         assert_eq!(variables["REPL_JOIN"].split(',').collect::<Vec<_>>(), names);
         assert_eq!(variables["REPL_BOOTSTRAP_EXPECT"], names.len().to_string());
         assert_eq!(&variables["REPL_ADVERTISE_PEER"], name);
         let published = format!("{}:{}", variables["REPL_ADVERTISE"].trim_start_matches("http://"), ports()[0]);
         assert_eq!(list(service, "/ports"), [Value::from(published)]);
 
-        let (volume, path) = text(service, "/volumes/0").split_once(':').expect("a volume");
-        assert!(file["volumes"].as_object().is_some_and(|volumes| volumes.contains_key(volume)));
-        assert_eq!(path, variables["REPL_DATA_DIR"]);
         let secret = text(service, "/secrets/0");
         assert!(file["secrets"].get(secret).is_some());
         assert_eq!(variables["REPL_CLUSTER_SECRET_FILE"], format!("/run/secrets/{secret}"));
-        let grace = duration(text(service, "/stop_grace_period")).expect("a time");
-        assert!(grace > drain_window() + SHUTDOWN_MARGIN, "{grace:?}");
         let dockerfile = text(service, "/build/dockerfile");
         assert!(read(dockerfile).contains("FROM"));
     }
+}
+
+#[tokio::test]
+async fn the_node_beside_an_application_serves_its_backend_and_its_page() {
+    const SECRET: &str = "0123456789abcdef0123456789abcdef";
+    let [file] = yaml("deploy/docker/compose.one-node.yaml").try_into().expect("one document");
+    let service = &file["services"]["repl"];
+    let app = &file["services"]["app"];
+
+    // Compose gives both services the secret from `.env`.
+    let mut variables = service_variables(service);
+    assert_eq!(variables["REPL_TOKEN_SECRET"], text(app, "/environment/REPL_TOKEN_SECRET"));
+    variables.insert("REPL_TOKEN_SECRET".to_owned(), SECRET.to_owned());
+    check_service(&file, service, &variables);
+
+    // The backend uses the name of the service, and the browser uses the published ports.
+    let [port, _] = ports();
+    let backend_host = format!("repl:{port}");
+    assert_eq!(text(app, "/environment/BROKER_URL"), format!("http://{backend_host}"));
+    assert_eq!(text(app, "/environment/PUBLIC_BROKER_URL"), format!("http://localhost:{port}"));
+    assert_eq!(text(service, "/ports/0"), format!("127.0.0.1:{port}:{port}"));
+    let origin = format!("http://localhost:{}", text(app, "/ports/0").split(':').nth(1).expect("a published port"));
+
+    // As in the image, the node listens on all interfaces. On loopback, it would reject the backend's `Host`.
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.prepare(&["--listen", "0.0.0.0:0", "--advertise", "127.0.0.1"]);
+    for (name, value) in &variables {
+        cluster.nodes[0].set_variable(name, value);
+    }
+    cluster.nodes[0].start().await;
+
+    let health_check: Vec<&str> = list(service, "/healthcheck/test").iter().filter_map(Value::as_str).collect();
+    assert_eq!(instructions("ENTRYPOINT"), [format!("[\"{}\"]", health_check[1])]);
+    let mut command = cluster.nodes[0].command(&health_check[2..]);
+    command.envs(&variables);
+    let health = run_command(command).await;
+    assert!(health.status.success(), "{health:?}");
+
+    let mut command = repl(&["token", "create", "--publish", "news", "--subscribe", "news"]);
+    command.env("REPL_TOKEN_SECRET", SECRET);
+    let token = String::from_utf8(run_command(command).await.stdout).expect("UTF-8");
+
+    let client = &cluster.client;
+    let url = cluster.url(0);
+    client.wait_for_readyz(url, 200).await;
+    let publish = client.publish_request(url, "news", &json!("Hello")).header("host", backend_host);
+    client.send(publish.bearer_auth(token.trim())).await.expect(201);
+
+    let subscribe = || client.request(Method::GET, &format!("{url}/sse?topic=news")).header("origin", &origin);
+    client.send(subscribe()).await.expect(401);
+    let stream = subscribe().bearer_auth(token.trim()).send().await.expect("a response");
+    assert_eq!(stream.status(), 200);
+    assert_eq!(stream.headers()["access-control-allow-origin"], origin);
 }
 
 #[test]
