@@ -1,11 +1,19 @@
 # Functions for the `run` scripts of the examples. Sourced from their folders.
 
 root=$(cd ../.. && pwd)
-program=${PROGRAM:-$root/target/release/repl}
 port=${BROKER_PORT:-7375}
 
+# Sets `program` to the binary of `make run` or `make start`. If neither exists, it builds the latter.
 need_program() {
-  [ -x "$program" ] || (cd "$root" && cargo build --release --locked)
+  local target=${CARGO_TARGET_DIR:-$root/target}
+  if [ -n "${PROGRAM:-}" ]; then
+    program=$PROGRAM
+  elif [ -x "$target/release/repl" ]; then
+    program=$target/release/repl
+  else
+    program=$target/debug/repl
+    [ -x "$program" ] || make -C "$root" start ARGS=--version
+  fi
 }
 
 need_client() {

@@ -24,8 +24,10 @@ const FIRST_LINES = {
   ...README.codeBlocks('', 'sh', 'publish', 'make'),
 }
 const LIVE_PAGE = README.codeBlocks('A live page', 'sh', 'serve', 'publish')
-const DEV = README.codeBlocks('Three nodes', 'sh', 'run')
+const LOCAL_CLUSTER = README.codeBlocks('Three nodes', 'sh', 'start')
 const CLIENT_SNIPPET = README.codeBlocks('TypeScript client', 'js', 'program')
+
+const IN_CLONE = Document.of('docs/install.md').codeBlocks('Use the binary in your clone', 'sh', 'path')
 
 const CONFIGURATION = Document.of('docs/configuration.md')
 const ONE_FILE = {
@@ -51,9 +53,10 @@ const TOUR = {
 const PAGE = MESSAGES.codeBlocks('In a browser', 'js', 'lines')
 const CLUSTER = Document.of('docs/cluster.md')
 const THREE_NODES = {
-  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'status'),
+  ...CLUSTER.codeBlocks('Bootstrap three nodes', 'sh', 'start', 'status'),
   ...CLUSTER.codeBlocks('Look at it and change it', 'sh', 'admin'),
 }
+const MACHINES = CLUSTER.codeBlocks('On several machines', 'sh', 'secrets', 'start', 'failover')
 const ACCESS = Document.of('docs/access.md')
 const AUTH = {
   ...ACCESS.codeBlocks('Try it', 'sh', 'start', 'write'),
@@ -139,6 +142,17 @@ function shell(t, env = {}) {
   return new Shell(t, {PATH: dirname(REPL_BINARY) + delimiter + process.env.PATH, ...LONG_TIMEOUT_ENV, ...env})
 }
 
+/** Puts the binary where a build with this Cargo profile leaves it, as if the terminal's directory were a clone. */
+function linkBuild(terminal, profile) {
+  return terminal.run(`mkdir -p target/${profile} && ln -s '${REPL_BINARY}' target/${profile}/repl`)
+}
+
+/** The cluster as the node on this port sees it, or `undefined` while the node starts. */
+async function clusterAt(port) {
+  const response = await fetch(`http://127.0.0.1:${port}/cluster`).catch(() => undefined)
+  return response?.ok ? response.json() : undefined
+}
+
 test('the first lines of the README log what is published', {skip}, async (t) => {
   const node = await Broker.start(t)
   const adapt = (code) => substitute(code, {7375: node.port})
@@ -189,15 +203,14 @@ test("a page is signed in by its application's session, also after it is revalid
 test('the live page of the README outlasts the leader of three nodes', {skip: skip || skipWithout('python3')}, async (t) => {
   const firstPort = await freePorts(3)
   const pagePort = await freePorts()
-  const adapt = (commands) => substitute(commands, {7365: firstPort, 7375: firstPort + 10, 8000: pagePort, '/tmp/live': 'live'})
-  const command = substitute(adapt(DEV.run), {'target/release/repl': `exec '${REPL_BINARY}'`})
-  const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['pipe', 'pipe', 'inherit']})
-  t.after(() => cluster.kill())
-  const closed = once(cluster, 'close')
-  let output = ''
-  cluster.stdout.setEncoding('utf8').on('data', (text) => (output += text))
-  await until('three voters', () => output.includes('node 2 is a voter') && output.includes('node 3 is a voter'))
-  await until('the first leader', () => output.includes('node 1 is the leader'))
+  const secondPort = firstPort + 10
+  const ports = {7365: firstPort, 7366: firstPort + 1, 7375: secondPort, 7385: firstPort + 20, 8000: pagePort}
+  const adapt = (commands) => substitute(commands, {...ports, '/tmp/live': 'live'})
+
+  const terminal = new Shell(t, LONG_TIMEOUT_ENV)
+  await linkBuild(terminal, 'debug')
+  await terminal.run(`export TMPDIR=$PWD\n${adapt(LOCAL_CLUSTER.start)}`)
+  await until('two followers', async () => (await clusterAt(secondPort))?.nodes.filter(({role}) => role === 'follower').length === 2)
 
   shell(t).start(adapt(LIVE_PAGE.serve))
   const url = `http://localhost:${pagePort}`
@@ -206,13 +219,26 @@ test('the live page of the README outlasts the leader of three nodes', {skip: sk
   await shell(t).run(adapt(LIVE_PAGE.publish))
   await page.getByText('Hello, world').waitFor()
 
-  cluster.stdin.write('1')
-  await until('a new leader', () => output.includes('node 1 is down') && /node [23] is the leader/.test(output))
+  await terminal.run('kill -9 $a')
+  await until('a new leader', async () => (await clusterAt(secondPort))?.leader > 1)
   await shell(t).run(adapt(LIVE_PAGE.publish))
   await page.getByText('Hello, world Hello, world', {exact: true}).waitFor()
 
-  cluster.stdin.write('q')
-  assert.deepEqual(await closed, [0, null])
+  await terminal.run('kill $b $c; wait $b $c')
+})
+
+test('the guides and the examples use the binary that is already built, and prefer the optimised one', async (t) => {
+  const terminal = new Shell(t, {PROGRAM: '', CARGO_TARGET_DIR: ''})
+  await terminal.run('mkdir -p examples/chat')
+  await terminal.run(substitute(IN_CLONE.path, {'/path/to/repl': terminal.dir}))
+  const findForExample = `(cd examples/chat; . '${ROOT.pathname}examples/support.sh'; need_program; echo "$program")`
+
+  for (const profile of ['debug', 'release']) {
+    await linkBuild(terminal, profile)
+    const expected = `${terminal.dir}/target/${profile}/repl\n`
+    assert.equal(await terminal.run('command -v repl'), expected)
+    assert.equal(await terminal.run(findForExample), expected)
+  }
 })
 
 test('a development cluster has the policies of the settings file', {skip: skipWithout('openssl')}, async (t) => {
@@ -326,16 +352,32 @@ test('the commands for a cluster do what their page says', async (t) => {
   // The first node listens where it does by default.
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${ports[0]}`})
   await terminal.run(adapt(THREE_NODES.start))
-  const members = async (port, select) => {
-    const response = await fetch(`http://127.0.0.1:${port}/cluster`).catch(() => undefined)
-    return response?.ok && (await response.json()).nodes.map(select).sort().join()
-  }
+  const members = async (port, select) => (await clusterAt(port))?.nodes.map(select).sort().join()
   await until('three voters', async () => (await members(ports[2], ({role}) => role)) === 'follower,follower,leader')
   await terminal.run(adapt(THREE_NODES.status))
 
   // The status of peers can be up to a second stale.
   await until('the second to see the others', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
   assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d is the leader/s)
+})
+
+test('the commands for several machines form a cluster that outlasts its leader', {skip: skipWithout('openssl')}, async (t) => {
+  const port = await freePorts()
+  const adapt = (commands) => substitute(commands, {'10.0.0.': '127.0.0.', 7375: port, 7376: port + 1})
+  const starts = adapt(MACHINES.start).trim().split('\n')
+  const machines = starts.map(() => shell(t))
+  const [first, ...others] = machines
+
+  await first.run(MACHINES.secrets)
+  for (const machine of others) await machine.run(`cp '${first.dir}'/*-secret .`)
+  for (const [n, machine] of machines.entries()) await machine.run(starts[n])
+  await until('three voters', async () => (await first.run('repl cluster status || true')).includes('3 of 3 voters are up'))
+
+  assert.match(await first.run(adapt(MACHINES.failover)), /before.*\n.*after.*\n$/)
+
+  await first.run(starts[0])
+  const read = `repl sub hello --tail 2 --exit-at-ready --server http://127.0.0.1:${port} || true`
+  await until('the first node to catch up', async () => /before.*\n.*after/.test(await first.run(read)))
 })
 
 test('the commands for tokens do what their page says', async (t) => {

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
+import {dirname, resolve} from 'node:path'
 import test from 'node:test'
 
-import {freePorts} from '../browser/support/broker.js'
+import {freePorts, REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
 import {configurationOf, runProxy, skipWithout} from '../browser/support/proxy.js'
@@ -31,8 +32,9 @@ const missing = skip || process.env.NO_PACKAGES || skipWithout('openssl') || ski
 test('the first application works as pasted', {skip: missing, timeout}, async (t) => {
   const workspace = await Workspace.create(t)
   const site = `${HOST}:${await freePorts()}`
-  workspace.rename({'desk.example': site})
-  const inProject = (commands) => `cd desk\n${commands}`
+  workspace.rename({'desk.example': site, '/path/to/repl/target/debug': dirname(resolve(REPL_BINARY))})
+  // The reader hasn't installed `repl`, so this undoes the workspace's addition to the PATH.
+  const inProject = (commands) => `PATH='${process.env.PATH}'\ncd desk\n${commands}`
   await workspace.runInTerminal(Object.values(FILES).join('')).waitForSuccess()
 
   /** Starts the broker and the backend, for the time of a subtest. */
