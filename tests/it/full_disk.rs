@@ -1,4 +1,4 @@
-//! A full disk of one node. Skipped without root, which is needed to mount a small file system.
+//! A full disk of one node. These tests are ignored by default, because mounting a small file system needs root.
 
 use std::fs::File;
 use std::slice;
