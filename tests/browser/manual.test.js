@@ -70,7 +70,14 @@ test('the search has a right section among its first results for most queries', 
 test('the search knows other words for a problem or a product', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`)
-  for (const [query, target] of [['message not received', 'operations#a-message-didnt-arrive'], ['postgres', 'outbox']]) {
+  const targets = {
+    'message not received': 'operations#a-message-didnt-arrive',
+    postgres: 'outbox',
+    bootstrap: 'cluster#bootstrap-three-nodes',
+    pagination: 'lists#pagination',
+    'retry jobs': 'faq#can-several-workers',
+  }
+  for (const [query, target] of Object.entries(targets)) {
     await page.getByRole('searchbox').fill(query)
     await page.locator(`#search li:nth-child(-n + ${RANK_MAX}) a[href*="/docs/${target}"]`).first().waitFor()
   }
@@ -146,6 +153,19 @@ test('the menu of a phone works by keyboard, and without scripts', {skip}, async
     await page.keyboard.press('Enter')
   }
   await page.getByRole('heading', {level: 1, name: 'Concepts'}).waitFor()
+})
+
+test('on a phone, the menu and the search stay in view, and cover no heading', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs/cluster#add-a-node`, PHONE)
+  await page.waitForFunction(() => scrollY > innerHeight)
+
+  const heading = await page.locator(':target').boundingBox()
+  for (const control of [page.getByRole('button', {name: 'Menu'}), page.getByRole('searchbox')]) {
+    const {y, height} = await control.boundingBox()
+    assert.ok(y >= 0, `${control} has scrolled away`)
+    assert.ok(y + height <= heading.y, `${control} covers the heading`)
+  }
 })
 
 test('the menu shows nested pages only within their group', {skip}, async (t) => {
