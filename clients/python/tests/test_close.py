@@ -197,6 +197,53 @@ def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_oth
     asyncio.run(main())
 
 
+def http_options(version):
+    return {"http1": version == 1, "http2": version == 2, "verify": False, "trust_env": False, "timeout": WAIT}
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_close_ends_a_subscription_beside_the_applications_requests(quiet_node, topic, version):
+    with httpx.Client(**http_options(version)) as http:
+        with Client(quiet_node.url, http=http, close_http=False) as client:
+            client.publish(topic, 1)
+
+        with http.stream("GET", f"{quiet_node.url}/sse?topic={topic}") as stream:
+            before = sockets()
+            with Client(quiet_node.url, http=http, close_http=False, keep_alive=ENDLESS) as client:
+                events = client.subscribe("news")
+                take_until(events, Ready)
+                code = in_thread(lambda: next(events))
+                until(lambda: client._io.closing._waiters)
+            assert code.result(WAIT) == "closed"
+            assert sockets() <= before
+
+            http.post(f"{quiet_node.url}/topics/{topic}", json={"value": "afterwards"})
+            assert any("afterwards" in line for line in stream.iter_lines())
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_aclose_ends_a_subscription_beside_the_applications_requests(quiet_node, topic, version):
+    async def main():
+        async with httpx.AsyncClient(**http_options(version)) as http:
+            async with AsyncClient(quiet_node.url, http=http, close_http=False) as client:
+                await client.publish(topic, 1)
+
+            async with http.stream("GET", f"{quiet_node.url}/sse?topic={topic}") as stream:
+                before = sockets()
+                async with AsyncClient(quiet_node.url, http=http, close_http=False, keep_alive=ENDLESS) as client:
+                    events = client.subscribe("news")
+                    await anext(events)
+                    reader = asyncio.ensure_future(anext(events))
+                with pytest.raises(ReplError, match="closed"):
+                    await reader
+                assert sockets() <= before
+
+                await http.post(f"{quiet_node.url}/topics/{topic}", json={"value": "afterwards"})
+                assert await anext(line async for line in stream.aiter_lines() if "afterwards" in line)
+
+    asyncio.run(main())
+
+
 def test_close_closes_the_applications_http_client_by_default(node):
     http = httpx.Client(verify=False, trust_env=False)
     Client(node.url, http=http).close()

@@ -53,8 +53,7 @@ class Client:
         encoder: Encoder | None = None,
         close_http: bool = True,
     ) -> None:
-        self._io = BlockingIO(http)
-        self._close_http = close_http
+        self._io = BlockingIO(http, close_http=close_http)
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
 
@@ -222,7 +221,7 @@ class Client:
         Calls and subscriptions that are waiting in other threads raise a `ReplError` with the code `closed`.
         """
         self._io.closing.close()
-        self._io.pools.close(close_http=self._close_http)
+        self._io.pools.close()
 
     def __enter__(self) -> Self:
         return self
@@ -248,8 +247,7 @@ class AsyncClient:
         encoder: Encoder | None = None,
         close_http: bool = True,
     ) -> None:
-        self._io = AsyncIO(http)
-        self._close_http = close_http
+        self._io = AsyncIO(http, close_http=close_http)
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
 
@@ -335,7 +333,7 @@ class AsyncClient:
     async def aclose(self) -> None:
         """The async version of `Client.close`."""
         self._io.closing.close()
-        await self._io.finish(lambda: self._io.pools.close(close_http=self._close_http))
+        await self._io.finish(self._io.pools.close)
 
     async def __aenter__(self) -> Self:
         return self

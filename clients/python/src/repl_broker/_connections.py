@@ -1,25 +1,37 @@
-"""The connections that a client's requests have used, so that closing it leaves none open."""
+"""The connections that a client's requests have used, so that closing it leaves none open and breaks no others."""
 
 import socket
-from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, TypeAlias
+from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
-import httpcore
 import httpx
 
-# This extension of a request identifies the client that has sent it.
-SENDER = "repl_broker.sender"
+from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_http2_pools
 
-Pool: TypeAlias = httpcore.ConnectionPool | httpcore.AsyncConnectionPool
+Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
 
 
 class Connections:
-    """Holds httpcore's network streams, for as long as their pool does. Threads may share it."""
+    """Holds httpcore's network streams, for as long as their pool does. Threads may share it.
 
-    def __init__(self) -> None:
+    Args:
+        is_shared: Whether the application sends its own requests with the same httpx client.
+    """
+
+    def __init__(self, *, is_shared: bool) -> None:
+        self._is_shared = is_shared
         self._streams = WeakValueDictionary[int, Any]()
+        self._private_pools: dict[Pool, Pool] = {}
+        """The replacement for each of the application's HTTP/2 pools."""
+
+    def isolate(self, http: Http) -> Http:
+        """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
+
+        httpcore can't interrupt or reset a single HTTP/2 stream. Ending a request therefore means closing its
+        connection, which must not carry the application's requests at that time. An HTTP/1.1 connection never does.
+        """
+        return replace_http2_pools(http, self._private_pool) if self._is_shared else http
 
     def track(self, response: httpx.Response) -> None:
         if stream := response.extensions.get("network_stream"):
@@ -28,25 +40,17 @@ class Connections:
     def streams(self) -> list[Any]:
         return [stream for reference in self._streams.valuerefs() if (stream := reference())]
 
-    def unshared(self, http: httpx.Client | httpx.AsyncClient, sender: int) -> list[Any]:
-        """The streams that no request of another sender is using. httpcore has no public way to tell."""
-        shared = [
-            _stream_of(each.connection)
-            for _, _, pool in find_pools(http)
-            for each in list(vars(pool).get("_requests", ()))
-            if each.request.extensions.get(SENDER) != sender
-        ]
-        return [stream for stream in self.streams() if stream not in shared]
+    def detach(self, http: Http, sender: int) -> list[Any]:
+        """Takes this client's connections out of their pools, and returns the streams for the caller to close."""
+        streams = self.streams()
+        pools = [pool for _, _, pool in find_pools(http)] + list(self._private_pools.values())
+        # If a custom transport hides its pool, there is no telling which connections the application is using.
+        if not pools:
+            return [] if self._is_shared else streams
+        return [stream for pool in pools for stream in remove_connections(pool, sender, streams)]
 
-
-def find_pools(owner: object) -> Iterator[tuple[object, str, Pool]]:
-    """The pools in a client or a transport, each with the object and the name of the attribute that holds it."""
-    for name, member in list(getattr(owner, "__dict__", {}).items()):
-        if isinstance(member, Pool):
-            yield owner, name, member
-        for each in member.values() if isinstance(member, dict) else [member]:
-            if isinstance(each, httpx.BaseTransport | httpx.AsyncBaseTransport):
-                yield from find_pools(each)
+    def _private_pool(self, pool: Pool) -> Pool:
+        return self._private_pools.get(pool) or self._private_pools.setdefault(pool, empty_copy(pool))
 
 
 def shut_down(connection: socket.socket | None) -> None:
@@ -54,9 +58,3 @@ def shut_down(connection: socket.socket | None) -> None:
     if connection:
         with suppress(OSError):
             connection.shutdown(socket.SHUT_RDWR)
-
-
-def _stream_of(connection: object) -> object:
-    while inner := getattr(connection, "_connection", None):
-        connection = inner
-    return getattr(connection, "_network_stream", None)

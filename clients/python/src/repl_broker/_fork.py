@@ -4,18 +4,12 @@ Processes that share a connection would read each other's responses. A greenlet 
 patch stops all others, also the one that holds it. httpx has no public way to drop either and keep its settings.
 """
 
-import copy
 import os
 import ssl
 import threading
 from typing import Any, NamedTuple, Self
 
-import httpcore
-
-from ._connections import Pool, find_pools
-
-# What a pool of httpcore 1 has besides its settings.
-POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
+from ._httpcore import Pool, empty_copy, find_pools
 
 
 class Era(NamedTuple):
@@ -42,9 +36,7 @@ def renew_pools(owner: object) -> bool:
 
 def _emptied(pool: Pool) -> object:
     """A copy, since requests may be under way in the original."""
-    empty = httpcore.ConnectionPool() if isinstance(pool, httpcore.ConnectionPool) else httpcore.AsyncConnectionPool()
-    pool = copy.copy(pool)
-    vars(pool).update({name: state for name, state in vars(empty).items() if name in POOL_STATE})
+    pool = empty_copy(pool)
     # A context from before gevent's patch can't wrap the sockets of today.
     context: Any = vars(pool).get("_ssl_context")
     if context and type(context) is ssl.SSLContext.__base__:

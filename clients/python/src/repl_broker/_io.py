@@ -21,7 +21,8 @@ import httpx
 from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
-from ._connections import SENDER, shut_down
+from ._connections import shut_down
+from ._httpcore import SENDER
 from ._pools import LoopPools, ProcessPools
 
 # How often a thread that waits to retry checks whether the client is closed, in seconds.
@@ -89,8 +90,10 @@ class IO(Protocol):
 class AsyncIO:
     is_async = True
 
-    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
-        self.pools = LoopPools(http)
+    def __init__(
+        self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool = True
+    ) -> None:
+        self.pools = LoopPools(http, close_http=close_http)
         self.closing = Closing()
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
@@ -179,8 +182,8 @@ class BackgroundTask:
 class BlockingIO:
     is_async = False
 
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
-        self.pools = ProcessPools(http)
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool = True) -> None:
+        self.pools = ProcessPools(http, close_http=close_http)
         self.closing = Closing()
 
     @property
@@ -335,7 +338,8 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
 
 
 def _shut_down(response: httpx.Response) -> None:
-    if stream := response.extensions.get("network_stream"):
+    # The connection of a closed response is back in its pool, where another request may have taken it.
+    if not response.is_closed and (stream := response.extensions.get("network_stream")):
         shut_down(stream.get_extra_info("socket"))
 
 

@@ -19,13 +19,14 @@ DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
 
 
 class ProcessPools:
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool) -> None:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
+        self._is_shared = not close_http and not callable(self._source)
         self._http = self._source() if callable(self._source) else self._source
         # The application may have made `http` long before this client.
         self._era = Era.now() if callable(self._source) else FIRST_ERA
         self._is_used = False
-        self.connections = Connections()
+        self.connections = Connections(is_shared=self._is_shared)
 
     def get(self) -> httpx.Client:
         if self._http.is_closed:
@@ -36,18 +37,18 @@ class ProcessPools:
             if not renew_pools(http) and http is self._source and self._is_used and era.process != self._era.process:
                 raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
             self._http, self._era = http, era
-            self.connections = Connections()
+            self.connections = Connections(is_shared=self._is_shared)
         self._is_used = True
-        return self._http
+        return self.connections.isolate(self._http)
 
-    def close(self, *, close_http: bool) -> None:
+    def close(self) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
         if self._era.process == os.getpid():
-            streams = self.connections.streams() if close_http else self.connections.unshared(self._http, id(self))
+            streams = self.connections.detach(self._http, id(self)) if self._is_shared else self.connections.streams()
             for stream in streams:
                 shut_down(stream.get_extra_info("socket"))
                 stream.close()
-        if close_http or callable(self._source):
+        if not self._is_shared:
             self._http.close()
 
 
@@ -61,8 +62,9 @@ class LoopPool(NamedTuple):
 class LoopPools:
     """It needs no lock: an open loop's entry is added by that loop's thread alone."""
 
-    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool) -> None:
         self._source = http or _default_source()
+        self._is_shared = not close_http and not callable(self._source)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
         self._process = os.getpid()
@@ -75,26 +77,27 @@ class LoopPools:
         self._leave_parent()
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
-            http, connections = self._for_new_loop(), Connections()
+            http = self._for_new_loop()
+            connections = Connections(is_shared=self._is_shared)
             pool = self._pools[loop] = LoopPool(http, connections, self._keep(loop, http, connections))
             await anext(pool.keeper)
         if pool.http.is_closed:
             raise closed()
-        return pool.http
+        return pool.connections.isolate(pool.http)
 
     def track(self, response: httpx.Response) -> None:
         """Notes that the connection of this response belongs to the running loop."""
         if pool := self._pools.get(asyncio.get_running_loop()):
             pool.connections.track(response)
 
-    async def close(self, *, close_http: bool) -> None:
+    async def close(self) -> None:
         self._is_closed = True
         self._leave_parent()
         pool = self._pools.get(asyncio.get_running_loop())
         self._pools.clear()
         if pool:
             await pool.keeper.aclose()
-        if close_http and not callable(self._source):
+        if not self._is_shared and not callable(self._source):
             await self._source.aclose()
 
     def _leave_parent(self) -> None:
@@ -122,7 +125,7 @@ class LoopPools:
             yield
         finally:
             # The application's own `http` stays open for the next loop.
-            for resource in [http] if callable(self._source) else connections.unshared(http, id(self)):
+            for resource in [http] if callable(self._source) else connections.detach(http, id(self)):
                 await resource.aclose()
             self._pools.pop(loop, None)
 

@@ -1,0 +1,79 @@
+"""Operations on the connection pools in an httpx client, for which httpx and httpcore 1 have no public API."""
+
+import copy
+from collections.abc import Callable, Container, Iterator
+from typing import Any, TypeAlias, TypeVar
+
+import httpcore
+import httpx
+
+# This extension of a request identifies the client that has sent it.
+SENDER = "repl_broker.sender"
+
+# What a pool has besides its settings.
+POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
+
+T = TypeVar("T")
+
+Pool: TypeAlias = httpcore.ConnectionPool | httpcore.AsyncConnectionPool
+Transport: TypeAlias = httpx.BaseTransport | httpx.AsyncBaseTransport
+
+
+def find_pools(owner: object) -> Iterator[tuple[object, str, Pool]]:
+    """The pools in a client or a transport, each with the object and the name of the attribute that holds it."""
+    for name, member in list(getattr(owner, "__dict__", {}).items()):
+        if isinstance(member, Pool):
+            yield owner, name, member
+        for each in member.values() if isinstance(member, dict) else [member]:
+            if isinstance(each, Transport):
+                yield from find_pools(each)
+
+
+def replace_http2_pools(owner: T, replace: Callable[[Pool], Pool]) -> T:
+    """A shallow copy of a client or a transport, with other pools. Returns `owner` itself if it doesn't use HTTP/2."""
+    if not any(pool._http2 for _, _, pool in find_pools(owner)):
+        return owner
+
+    def replaced(member: object) -> object:
+        if isinstance(member, Pool):
+            return replace(member)
+        if isinstance(member, Transport):
+            return replace_http2_pools(member, replace)
+        if isinstance(member, dict) and any(isinstance(each, Transport) for each in member.values()):
+            return {key: replaced(each) for key, each in member.items()}
+        return member
+
+    result = copy.copy(owner)
+    vars(result).update({name: replaced(member) for name, member in vars(result).items()})
+    return result
+
+
+def empty_copy(pool: Pool) -> Pool:
+    """A pool with the same settings, and no connections or requests."""
+    empty = httpcore.ConnectionPool() if isinstance(pool, httpcore.ConnectionPool) else httpcore.AsyncConnectionPool()
+    result = copy.copy(pool)
+    vars(result).update({name: state for name, state in vars(empty).items() if name in POOL_STATE})
+    return result
+
+
+def remove_connections(pool: Pool, sender: int, used_streams: Container[object]) -> list[Any]:
+    """Removes the connections that this sender uses or has used, unless a request of another sender has them now.
+
+    Returns their network streams. Those are safe to close, since the pool can no longer hand them out.
+    """
+    removed = []
+    with pool._optional_thread_lock:
+        for connection in pool.connections:
+            stream = _stream_of(connection)
+            senders = {each.request.extensions.get(SENDER) for each in pool._requests if each.connection is connection}
+            is_own = senders == {sender} if senders else stream in used_streams
+            if stream and is_own:
+                vars(pool)["_connections"].remove(connection)
+                removed.append(stream)
+    return removed
+
+
+def _stream_of(connection: object) -> object:
+    while inner := getattr(connection, "_connection", None):
+        connection = inner
+    return getattr(connection, "_network_stream", None)
