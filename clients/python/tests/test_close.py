@@ -1,6 +1,7 @@
 """Closing a client ends its calls and subscriptions, whatever they wait for."""
 
 import asyncio
+import errno
 import logging
 import os
 import socket
@@ -195,6 +196,15 @@ def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_oth
                 assert await anext(line async for line in stream.aiter_lines() if "afterwards" in line)
 
     asyncio.run(main())
+
+
+def test_a_subscription_needs_no_spare_file_descriptor(node, topic, monkeypatch):
+    def dup(_):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(socket.socket, "dup", dup)
+    with Blocking(node.url) as client:
+        assert isinstance(next(client.subscribe(topic)), Ready)
 
 
 def http_options(version):

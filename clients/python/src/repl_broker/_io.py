@@ -194,8 +194,11 @@ class BlockingIO:
         def trace(event: str, info: dict[str, Any]) -> None:
             """Lets `close` end a new connection, which is tracked only from its first response on."""
             if event.endswith("connect_tcp.complete") and (original := info["return_value"].get_extra_info("socket")):
-                # The TLS handshake detaches the original socket.
-                connection = until_response.enter_context(original.dup())
+                # The TLS handshake detaches the original socket. Duplicating it fails at the limit on open files.
+                try:
+                    connection = until_response.enter_context(original.dup())
+                except OSError:
+                    connection = original
                 until_response.enter_context(self.closing.wakes(lambda: shut_down(connection)))
 
         self.closing.check()
