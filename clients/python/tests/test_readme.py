@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -64,7 +65,7 @@ def terminal(tmp_path_factory):
 PRINTS = {
     "Start": "Hello from Python\n",
     "Publish": "False\nTrue\n[1, 2, 3]\ntopic-ended\n",
-    "In a web route": "1\n",
+    "In a web route": "",
     "Many topics at once": "[1, 1, 1]\n",
     "Subscribe": "orders:1 {'total': 12}\nup to date\n",
     "LLM responses": "False\n",
@@ -93,6 +94,51 @@ def test_the_worker_continues_where_it_was_killed(terminal):
 
     assert output_for("first") == "working on first\n"
     assert output_for("second") == "working on second\n"
+
+
+def test_the_background_publisher_exits_without_a_broker_and_logs_what_it_drops():
+    recipe = block("In a web route").replace("7375", str(free_ports()))
+    program = f"""{recipe}
+EXIT_TIMEOUT = 0.1
+publish_soon("tickets", "queued")
+QUEUED_MAX = 1
+publish_soon("tickets", "too many")
+"""
+    command = [sys.executable, "-c", program]
+    result = subprocess.run(command, cwd=PACKAGE / "src", capture_output=True, text=True, timeout=WAIT, check=True)
+    assert "the queue is full" in result.stderr
+    assert "messages at exit" in result.stderr
+
+
+ROUTE = f"""
+EXIT_TIMEOUT = {WAIT}
+
+# The parent process has published before it forks.
+next(event for event in client.subscribe("tickets", after="earliest") if hasattr(event, "value"))
+
+def app(request, respond):
+    for value in [object(), *range(20)]:
+        publish_soon("orders", value)
+    respond("204 No Content", [])
+    return []
+"""
+
+
+def test_the_background_publisher_of_a_forked_worker_stores_its_messages_before_the_exit(start, tmp_path):
+    node = start()
+    (tmp_path / "shop.py").write_text(block("In a web route").replace("7375", str(node.port)) + ROUTE)
+    environment = os.environ | {"PYTHONPATH": str(PACKAGE / "src"), "HOME": str(tmp_path)}
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        options = ["--preload", "--graceful-timeout", str(WAIT), "--bind", f"fd://{listener.fileno()}"]
+        command = [sys.executable, "-m", "gunicorn", *options, "shop:app"]
+        with subprocess.Popen(command, cwd=tmp_path, env=environment, pass_fds=[listener.fileno()]) as server:
+            try:
+                http.post(f"http://127.0.0.1:{listener.getsockname()[1]}").raise_for_status()
+            finally:
+                server.terminate()
+
+    assert node.values("tickets") == [{"id": 7}]
+    assert node.values("orders") == [*range(20)]
 
 
 def test_every_block_is_run():
