@@ -49,19 +49,22 @@ export const PROTOCOL_VERSIONS = [
  * @param {string} origin The origin of the pages that subscribe.
  */
 export function startHub(t, origin) {
+  return startCluster(t, ...keyFlags(t), '--mercure-issuer', ISSUER, '--cors-origin', origin)
+}
+
+/**
+ * Writes the secrets to files, and returns the flags that make a node a hub with those keys.
+ *
+ * @param {import('node:test').TestContext} t
+ */
+export function keyFlags(t) {
   const dir = mkdtempSync(join(tmpdir(), 'repl-mercure-'))
   t.after(() => rmSync(dir, {recursive: true}))
   for (const [action, secret] of Object.entries(SECRETS)) writeFileSync(join(dir, action), secret, {mode: 0o600})
-  return startCluster(
-    t,
-    '--mercure-publisher-key-file', join(dir, 'publish'),
-    '--mercure-subscriber-key-file', join(dir, 'subscribe'),
-    '--mercure-issuer', ISSUER,
-    '--cors-origin', origin,
-  )
+  return ['--mercure-publisher-key-file', join(dir, 'publish'), '--mercure-subscriber-key-file', join(dir, 'subscribe')]
 }
 
-function sign(secret, typ, claims) {
+export function sign(secret, typ, claims) {
   const exp = Math.floor(Date.now() / 1_000) + TOKEN_LIFE_SECONDS
   const encode = (part) => Buffer.from(JSON.stringify(part)).toString('base64url')
   const signed = `${encode({alg: 'HS256', typ})}.${encode({...claims, exp})}`
