@@ -7,7 +7,7 @@ import os
 import socket
 import threading
 from concurrent.futures import Future
-from contextlib import ExitStack, aclosing, contextmanager
+from contextlib import ExitStack, aclosing, closing, contextmanager
 
 import httpx
 import pytest
@@ -252,6 +252,16 @@ def test_aclose_ends_a_subscription_beside_the_applications_requests(quiet_node,
                 assert await anext(line async for line in stream.aiter_lines() if "afterwards" in line)
 
     asyncio.run(main())
+
+
+def test_a_subscription_that_is_left_ends_its_http2_stream(start):
+    node = start()
+    http = httpx.Client(**http_options(2))
+    with Client(node.url, http=http, timeout=WAIT) as client:
+        with closing(client.subscribe("news")) as events:
+            take_until(events, Ready)
+
+        until(lambda: "repl_http_streams 0" in http.get(f"{node.url}/metrics").text)
 
 
 def test_close_closes_the_applications_http_client_by_default(node):

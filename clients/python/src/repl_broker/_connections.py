@@ -28,7 +28,7 @@ class Connections:
     def isolate(self, http: Http) -> Http:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
 
-        httpcore can't interrupt or reset a single HTTP/2 stream. Ending a request therefore means closing its
+        httpcore can't interrupt a read of one HTTP/2 stream. Ending a request therefore means closing its
         connection, which must not carry the application's requests at that time. An HTTP/1.1 connection never does.
         """
         return replace_http2_pools(http, self._private_pool) if self._is_shared else http

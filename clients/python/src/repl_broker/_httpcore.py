@@ -2,6 +2,7 @@
 
 import copy
 from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
 from typing import Any, TypeAlias, TypeVar
 
 import httpcore
@@ -12,6 +13,9 @@ SENDER = "repl_broker.sender"
 
 # What a pool has besides its settings.
 POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
+
+# The error code for a stream that is no longer needed (RFC 9113, section 7).
+HTTP2_CANCEL = 0x8
 
 T = TypeVar("T")
 
@@ -71,6 +75,22 @@ def remove_connections(pool: Pool, sender: int, used_streams: Container[object])
                 vars(pool)["_connections"].remove(connection)
                 removed.append(stream)
     return removed
+
+
+def reset_http2_stream(response: httpx.Response) -> None:
+    """Tells the server to stop sending an unfinished response, with the next frames that its connection writes.
+
+    httpcore only forgets the stream. Its data would keep arriving, and use up the connection's flow control window.
+    """
+    if (stream_id := response.extensions.get("stream_id")) is None:
+        return
+
+    # A custom transport may wrap the body in other ways.
+    body: Any = response.stream
+    with suppress(AttributeError, KeyError):
+        state = body._stream._httpcore_stream._stream._connection._h2_state
+        if state.state_machine.state.name != "CLOSED" and state.streams[stream_id].open:
+            state.reset_stream(stream_id, HTTP2_CANCEL)
 
 
 def _stream_of(connection: object) -> object:

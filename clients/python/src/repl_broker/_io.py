@@ -22,7 +22,7 @@ from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
 from ._connections import shut_down
-from ._httpcore import SENDER
+from ._httpcore import SENDER, reset_http2_stream
 from ._pools import LoopPools, ProcessPools
 
 # How often a thread that waits to retry checks whether the client is closed, in seconds.
@@ -109,6 +109,7 @@ class AsyncIO:
             yield chunk
 
     async def close(self, response: httpx.Response) -> None:
+        reset_http2_stream(response)
         if not response.is_closed:
             await self.finish(response.aclose)
 
@@ -220,6 +221,7 @@ class BlockingIO:
             yield chunk
 
     async def close(self, response: httpx.Response) -> None:
+        reset_http2_stream(response)
         response.close()
 
     async def sleep(self, seconds: float) -> None:
