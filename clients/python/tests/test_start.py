@@ -7,6 +7,7 @@ import httpx
 import pytest
 from adapters import take_until
 from links import link
+from nodes import WAIT
 from repl_broker import Deleted, Gap, Message, Ready, _start
 from repl_broker._start import Reopen, Start
 
@@ -40,6 +41,23 @@ def test_a_slow_first_response_is_used(connect, node, topic, monkeypatch):
     monkeypatch.setattr(_start, "_uptime", lambda: 3 * len(responses))
     take_until(connect(node.url, responses.append).subscribe(topic), Ready)
     assert len(responses) == 1
+
+
+def test_a_stream_that_replays_much_history_is_reopened_once_at_the_start(connect, node, topic, monkeypatch):
+    def publish_meanwhile(response):
+        if response.url.path == "/sse":
+            starts.append(response.url.params["after"])
+            node.request("POST", f"/topics/{topic}", {"value": len(starts)})
+
+    monkeypatch.setattr(_start, "MARGIN_MAX", WAIT)
+    starts = []
+    client = connect(node.url, publish_meanwhile)
+    client.publish_batch(topic, ["x" * 1_000] * 100)
+
+    messages = (event.value for event in client.subscribe(topic) if not isinstance(event, Ready))
+    assert next(messages) == 1
+    assert [after.endswith("ms") for after in starts] == [True, False]
+    assert next(messages) == 2
 
 
 def test_what_expires_while_the_stream_opens_is_a_gap(connect, node, topic):

@@ -19,6 +19,9 @@ MARGIN = 1.0
 # Limits how many seconds of messages are replayed in vain. It is also the margin of a client's first stream.
 MARGIN_MAX = 5.0
 
+# After this much history from before the start, another round trip is likely to cost less than the rest.
+SKIPPED_CHARS_MAX = 32_000
+
 # A later request may take this many times as long as the previous one.
 ROUND_TRIP_FACTOR = 1.5
 
@@ -44,6 +47,8 @@ class Start:
         self._is_prompt = self._continues_tail = False
         self._is_in_past = seconds_ago > 0
         self._topics_with_gaps: set[str] = set()
+        self._skipped_chars = 0
+        self._may_skip_ahead = True
         # A message up to this cursor is known to be older, whatever its time says.
         self._older = "" if seconds_ago else acknowledged
         self._time: float | None = None
@@ -116,6 +121,17 @@ class Start:
         if self._time is None and not self._is_exact:
             raise Reopen
         return self._time is not None and created_at.timestamp() < self._time
+
+    def note_skipped(self, chars: int) -> None:
+        """Raises `Reopen`, at most once, if the stream replays too much from before the start."""
+        self._skipped_chars += chars
+        if self._may_skip_ahead and self._skipped_chars > SKIPPED_CHARS_MAX:
+            self._may_skip_ahead = False
+            raise Reopen
+
+    def note_delivered(self) -> None:
+        """Records that the application has got an event, which a stream that skips ahead might repeat."""
+        self._may_skip_ahead = False
 
     def check_tail(self, id: str, created_at: datetime) -> None:
         """Raises `Reopen` at the first message after the start, which may have pushed others out of the tail."""

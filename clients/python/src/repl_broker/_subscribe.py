@@ -95,6 +95,8 @@ class Subscription:
                 for each in self._interpret(event, data) if self._is_wanted(event, data) else ():
                     self._session.has_met_broker = True
                     self._resumable = each.id
+                    if self._start:
+                        self._start.note_delivered()
                     yield each
                 self._cursor = event.id or self._cursor
                 if not self._joiner.unfinished:
@@ -124,6 +126,7 @@ class Subscription:
                 if start.has_tail:
                     start.check_tail(event.id, created_at)
                 elif start.is_old(event.id, created_at):
+                    start.note_skipped(len(event.data))
                     return False
                 else:
                     self._start = None
