@@ -6,11 +6,14 @@ from contextlib import aclosing
 
 import httpx
 import pytest
-from adapters import PATIENT, take_until
+from adapters import PATIENT, Blocking, take_until
 from links import distant
+from nodes import WAIT
 from repl_broker import AsyncClient, Message, Ready, RefusedError, _bearer, _renewal, sign_token
+from repl_broker._io import run
 
 SECRET = "0123456789abcdef" * 4
+EXPIRED = sign_token(SECRET, expires_in=-3600)
 
 
 @pytest.fixture(scope="module")
@@ -134,3 +137,43 @@ def test_a_subscription_that_became_a_guest_uses_the_token_that_returns(connect,
     token = sign_token(SECRET, subscribe="**")
     post(guarded, f"/topics/{topic}:private", {"value": 1})
     assert take_until(events, Message)[-1].value == 1
+
+
+def test_a_subscription_waits_until_an_expired_token_is_renewed(connect, url, topic, monkeypatch):
+    monkeypatch.setattr(_renewal, "EXPIRY_GRACE", math.inf)
+    monkeypatch.setattr(_renewal, "EXPIRY_BACKOFF_MAX", 0)
+    tokens = [sign_token(SECRET, subscribe=topic), *[EXPIRED] * 5]
+    assert isinstance(next(connect(url, token=tokens.pop).subscribe(topic)), Ready)
+
+
+def test_a_subscription_fails_if_its_token_stays_expired(connect, url, topic, monkeypatch):
+    monkeypatch.setattr(_renewal, "EXPIRY_GRACE", 0.1)
+    with pytest.raises(RefusedError, match="invalid-token"):
+        next(connect(url, token=lambda: EXPIRED).subscribe(topic))
+
+
+@pytest.mark.parametrize(
+    ("make_source", "requests"),
+    [
+        pytest.param(lambda: EXPIRED, 1, id="fixed"),
+        pytest.param(lambda: lambda: sign_token(SECRET[::-1], expires_in=-3600), 2, id="wrongly signed"),
+        pytest.param(lambda: ["", EXPIRED, EXPIRED].pop, 3, id="signed out"),
+    ],
+)
+def test_a_subscription_does_not_wait_for_other_tokens(connect, guarded, topic, make_source, requests):
+    responses = []
+    with pytest.raises(RefusedError):
+        next(connect(guarded.url, responses.append, token=make_source()).subscribe(topic))
+    assert len(responses) == requests
+
+
+def test_a_request_whose_tokens_keep_expiring_in_transit_succeeds_with_a_fresh_one(guarded, topic):
+    def replace_token(response):
+        """Another request fetches the next token while this one is in transit."""
+        if response.status_code == 401:
+            token = client._session.token
+            run(token.get(WAIT, requested_after=token.tick()))
+
+    tokens = [sign_token(SECRET, publish=topic), *(sign_token(SECRET, expires_in=-3600) for _ in range(4))]
+    with Blocking(guarded.url, replace_token, token=tokens.pop) as client:
+        assert client.publish(topic, 1).seq == 1

@@ -4,18 +4,28 @@ import math
 import time
 from contextlib import suppress
 
+from ._backoff import backoff
 from ._bearer import Token
 from ._errors import UnavailableError, is_from_broker
 from ._exchange import Request
 from ._io import IO
 from ._patience import Patience
-from ._retry import is_about_token
+from ._retry import is_about_token, is_expiry
 
 # How many seconds a stream waits for its new token while the renewal limit is reached. Streams that wait share a fetch.
 STREAM_PAUSE = 1.0
 
 # The fewest seconds between two checks of an open stream for its missing token.
 RECHECK_INTERVAL = 5.0
+
+# A request fails at the latest when this many of its tokens were invalid.
+INVALID_TOKENS_MAX = 4
+
+# How many seconds a stream keeps asking for a token that hasn't expired. The application may still be renewing its own.
+EXPIRY_GRACE = 15.0
+
+# Limits the backoff meanwhile, so that a renewed token is noticed within this many seconds.
+EXPIRY_BACKOFF_MAX = 3.2
 
 
 class Renewal:
@@ -31,13 +41,16 @@ class Renewal:
         self._token = token
         self.sent = ""
         """The token of the latest attempt."""
-        self._sent_at = 0
+        # A new token must be requested after this tick.
+        self._stale_until = 0
         self._wants_new_token = False
         self._is_limited = False
         self._recheck_at = math.inf
         self._is_renewed = False
-        # How many more tokens are tried, once one was invalid.
-        self._tokens_left: int | None = None
+        # How many more tokens are tried if each is invalid.
+        self._tokens_left = INVALID_TOKENS_MAX
+        self._expiry_waits: list[float] = []
+        self._grace_began = 0.0
 
     async def prepare(self, request: Request, seconds: float, patience: Patience) -> None:
         """Gets the token for the next attempt."""
@@ -46,12 +59,12 @@ class Renewal:
         if needs_new_token and self._is_limited:
             await self._io.pause(STREAM_PAUSE)
 
-        self.sent = await self._token.get(seconds, requested_after=self._sent_at if needs_new_token else 0)
+        self.sent = await self._token.get(seconds, requested_after=self._stale_until if needs_new_token else 0)
         if self._lacks_token and patience.allows_retries:
             # The other half is for the request itself.
             self.sent = await self._token.wait_while_missing(seconds, patience.left / 2)
 
-        self._sent_at = self._token.tick()
+        self._stale_until = self._token.tick()
         self._recheck_at = time.monotonic() + RECHECK_INTERVAL if self._lacks_token else math.inf
 
     async def has_token_returned(self, seconds: float) -> bool:
@@ -69,13 +82,13 @@ class Renewal:
             return False
         is_current = self._token.is_current(self.sent)
         if failure.code == "invalid-token":
-            # A revocation may hit any token that was requested before this failure: a renewed one, and its successor.
-            if self._tokens_left is None:
-                self._tokens_left = 1 if is_current else 2
+            # A successor that the client already has may be revoked too, or so old that it expires in transit.
             self._tokens_left -= 1
+            if is_current:
+                self._tokens_left = min(self._tokens_left, 1)
             # This has a limit of its own, so that a missing permission never keeps an expired token in use.
             kind = name = failure.code
-            was_useless = self._tokens_left < 0
+            was_useless = self._tokens_left <= 0
         else:
             kind, name = request.kind, request.name
             was_useless = self._is_renewed
@@ -90,18 +103,38 @@ class Renewal:
         # A token that another request has fetched meanwhile costs nothing.
         return not is_current or not self._is_limited
 
+    def expiry_wait(self, failure: UnavailableError, request: Request) -> float | None:
+        """If even a stream's new token has expired, the seconds until it asks for another. `None` means giving up."""
+        if request.kind != "stream" or not self._token.is_renewable or not is_expiry(failure):
+            return None
+        if not self._expiry_waits:
+            self._grace_began = time.monotonic()
+
+        # An application's tests may freeze the clock.
+        if max(time.monotonic() - self._grace_began, sum(self._expiry_waits)) >= EXPIRY_GRACE:
+            return None
+
+        wait = backoff(len(self._expiry_waits) + 1, EXPIRY_BACKOFF_MAX)
+        self._expiry_waits.append(wait)
+        return wait
+
     def renew(self, failure: UnavailableError) -> None:
         """Makes the next attempt ask for a new token. A valid one stays in use until then."""
         self._is_renewed = self._wants_new_token = True
         if failure.code == "invalid-token":
             self.discard()
+            # The last token is fetched for this request, so that it has its whole lifetime ahead.
+            if self._tokens_left == 1:
+                self._stale_until = self._token.tick()
 
     def discard(self) -> None:
         self._token.discard(self.sent)
 
     def reset(self) -> None:
         """Makes the next rejection count as the first."""
-        self._is_renewed, self._tokens_left = False, None
+        self._is_renewed = False
+        self._tokens_left = INVALID_TOKENS_MAX
+        self._expiry_waits = []
 
     @property
     def _lacks_token(self) -> bool:

@@ -78,3 +78,8 @@ def decide(
 def is_about_token(failure: UnavailableError) -> bool:
     """Whether another token might be accepted. A topic for which a token has no permission at all is "not found"."""
     return failure.status in (401, 403) or failure.code == "topic-not-found"
+
+
+def is_expiry(failure: UnavailableError) -> bool:
+    """Whether the broker says that the token has expired. No code tells that, and this machine's clock may be wrong."""
+    return failure.code == "invalid-token" and "has expired" in failure.detail

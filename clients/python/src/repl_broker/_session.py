@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import httpx
 
+from ._backoff import BACKOFF_MAX, backoff
 from ._bearer import Token, TokenSource
 from ._delivered import Delivered
 from ._errors import UnavailableError, has_broker_type, host_of, is_from_broker, refusal_of
@@ -20,10 +21,6 @@ from ._json import Codec
 from ._patience import Patience
 from ._renewal import Renewal
 from ._retry import Decision, decide
-
-# Bounds of the random wait after the first failure and after many, in seconds. It doubles in between.
-BACKOFF_MIN = 0.2
-BACKOFF_MAX = 15.0
 
 # 64 kbit/s.
 SLOWEST_LINK_BYTES_PER_SECOND = 8_000
@@ -265,7 +262,11 @@ class Attempts:
             probes.append(await self.probe(min(session.timeout, self._patience.left)))
 
         self.had_no_effect = decision.action != "retry" or failure.code in CODES_WITHOUT_EFFECT
-        if decision.action in ("split", "fail"):
+        if decision.action == "fail" and (wait := self._renewal.expiry_wait(failure, request)) is not None:
+            self._failed_url = self._url
+            self._retry_at(time.monotonic() + wait, failure)
+            self._renewal.renew(failure)
+        elif decision.action in ("split", "fail"):
             raise refusal_of(failure) from None
         if decision.action == "retry":
             self._back_off(failure, decision, is_confirmed=bool(probes) and all(probes) and failure.status != 401)
@@ -286,10 +287,15 @@ class Attempts:
             self._url = nodes.choose()
         elif is_confirmed or failure.code == "ended":
             self._url = nodes.choose_next(self._not_before)
-        backoff = random.uniform(0, min(BACKOFF_MIN * 2 ** min(self._failures, 16), BACKOFF_MAX))
+        wait = backoff(self._failures, BACKOFF_MAX)
         # Waiting in vain counts as backoff.
         is_silence = failure.code in ("timeout", "buffered") or isinstance(failure.__cause__, TimeoutError)
         self._timeout *= 2.0 if is_silence else 1
-        self._next_at = max((self._started_at if is_silence else now) + backoff, self._not_before.get(self._url, now))
-        self._failure, self._failures = failure, self._failures + 1
+        next_at = max((self._started_at if is_silence else now) + wait, self._not_before.get(self._url, now))
+        self._retry_at(next_at, failure)
         self._renewal.reset()
+
+    def _retry_at(self, next_at: float, failure: UnavailableError) -> None:
+        self._next_at = next_at
+        self._failure = failure
+        self._failures += 1

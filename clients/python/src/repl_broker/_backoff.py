@@ -1,0 +1,12 @@
+"""How long to wait after failures."""
+
+import random
+
+# Bounds of the random wait after the first failure and after many, in seconds. It doubles in between.
+BACKOFF_MIN = 0.2
+BACKOFF_MAX = 15.0
+
+
+def backoff(doublings: int, limit: float = BACKOFF_MAX) -> float:
+    """Seconds of exponential backoff with full jitter."""
+    return random.uniform(0, min(BACKOFF_MIN * 2 ** min(doublings, 16), limit))
