@@ -2,14 +2,16 @@
 
 import asyncio
 import math
+import time
 from contextlib import aclosing
+from unittest.mock import Mock
 
 import httpx
 import pytest
 from adapters import PATIENT, Blocking, take_until
 from links import distant
 from nodes import WAIT
-from repl_broker import AsyncClient, Message, Ready, RefusedError, _bearer, _renewal, sign_token
+from repl_broker import AsyncClient, Message, Ready, RefusedError, UnavailableError, _bearer, _renewal, sign_token
 from repl_broker._io import run
 
 SECRET = "0123456789abcdef" * 4
@@ -177,3 +179,21 @@ def test_a_request_whose_tokens_keep_expiring_in_transit_succeeds_with_a_fresh_o
     tokens = [sign_token(SECRET, publish=topic), *(sign_token(SECRET, expires_in=-3600) for _ in range(4))]
     with Blocking(guarded.url, replace_token, token=tokens.pop) as client:
         assert client.publish(topic, 1).seq == 1
+
+
+def test_all_publishes_share_the_backoff_of_a_failing_token_function(connect, guarded, monkeypatch):
+    monkeypatch.setattr(_bearer, "backoff", lambda _: WAIT)
+    fetch = Mock(side_effect=OSError("the issuer is down"))
+    client = connect(guarded.url, token=fetch)
+    for number in range(20):
+        with pytest.raises(UnavailableError, match="the issuer is down"):
+            client.publish(f"room:{number}", 1, patience=0)
+    assert fetch.call_count == 2
+
+
+def test_a_failing_token_function_is_called_again_while_the_clock_is_frozen(guarded, topic, monkeypatch):
+    fetch = Mock(side_effect=[*[OSError] * 4, sign_token(SECRET, publish=topic)])
+    with Blocking(guarded.url, token=fetch) as client, monkeypatch.context() as patch:
+        patch.setattr(time, "sleep", lambda _: None)
+        patch.setattr(time, "monotonic", lambda: 0)
+        assert client.publish(topic, 1, patience=WAIT).seq == 1

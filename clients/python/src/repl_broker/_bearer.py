@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeAlias
 
+from ._backoff import backoff
 from ._errors import UnavailableError
 from ._io import IO
 
@@ -49,6 +50,39 @@ class RenewalLimit:
         return len(recent) < USELESS_MAX and recent.count(request) < USELESS_PER_REQUEST_MAX
 
 
+class FetchBackoff:
+    """Paces the calls of a failing `token` function, for all requests together. The first retry needs no wait."""
+
+    def __init__(self) -> None:
+        self._failure: UnavailableError | None = None
+        self._retries = 0
+        self.ends_at = -math.inf
+
+    def admit(self) -> None:
+        """Repeats the last failure during a wait. Otherwise starts the next wait, since the fetch may hang."""
+        if not (failure := self._failure):
+            return
+        if self._seconds_left:
+            raise UnavailableError(failure.code, failure.detail, retry_after=self._seconds_left) from failure.__cause__
+
+        self._retries += 1
+        self.ends_at = time.monotonic() + backoff(self._retries)
+
+    def note_failure(self, failure: UnavailableError) -> None:
+        """Also tells the failed request when to retry."""
+        self._failure = failure
+        failure.retry_after = self._seconds_left
+
+    def note_waited(self, until: float) -> None:
+        """Ends the wait if a request has slept through it. An application's tests may freeze the clock."""
+        if until == self.ends_at:
+            self.ends_at = -math.inf
+
+    @property
+    def _seconds_left(self) -> float:
+        return max(0, self.ends_at - time.monotonic())
+
+
 class Fetch(NamedTuple):
     """A finished call of the application's function."""
 
@@ -69,6 +103,7 @@ class Token:
         self._shared_until = -math.inf
         self._missing_since: float | None = None
         self._is_jwt = False
+        self.backoff = FetchBackoff()
         self.renewal_limits: defaultdict[str, RenewalLimit] = defaultdict(RenewalLimit)
         """One for each kind of request, and one for invalid tokens."""
 
@@ -103,7 +138,7 @@ class Token:
             if is_usable and latest.began > requested_after:
                 return latest.token or ""
             if time.monotonic() >= min(self._shared_until, deadline):
-                return await self._fetch(self._source, seconds)
+                return await self._fetch_with_backoff(self._source, seconds)
             await self._io.pause(SHARING_INTERVAL)
             seconds -= SHARING_INTERVAL
 
@@ -124,6 +159,19 @@ class Token:
         """Stops using a token that the broker no longer takes."""
         if (latest := self._latest).token == token:
             self._discarded = latest
+
+    async def _fetch_with_backoff(self, source: Callable[[], object], seconds: float) -> str:
+        # If another fetch succeeds meanwhile, a failure of this one no longer counts.
+        current = self.backoff
+        current.admit()
+        try:
+            token = await self._fetch(source, seconds)
+        except UnavailableError as failure:
+            current.note_failure(failure)
+            raise
+
+        self.backoff = FetchBackoff()
+        return token
 
     async def _fetch(self, source: Callable[[], object], seconds: float) -> str:
         began = self.tick()

@@ -51,6 +51,8 @@ class Renewal:
         self._tokens_left = INVALID_TOKENS_MAX
         self._expiry_waits: list[float] = []
         self._grace_began = 0.0
+        # The end of the backoff that the next attempt waits for, after the `token` function has failed.
+        self._backoff_end = -math.inf
 
     async def prepare(self, request: Request, seconds: float, patience: Patience) -> None:
         """Gets the token for the next attempt."""
@@ -59,6 +61,7 @@ class Renewal:
         if needs_new_token and self._is_limited:
             await self._io.pause(STREAM_PAUSE)
 
+        self._token.backoff.note_waited(self._backoff_end)
         self.sent = await self._token.get(seconds, requested_after=self._stale_until if needs_new_token else 0)
         if self._lacks_token and patience.allows_retries:
             # The other half is for the request itself.
@@ -78,6 +81,8 @@ class Renewal:
 
     def note(self, failure: UnavailableError, request: Request) -> bool:
         """Records a failure, and returns whether the request may fetch a new token for it."""
+        if failure.code == "no-way":
+            self._backoff_end = self._token.backoff.ends_at
         if not self._token.is_renewable or not is_about_token(failure):
             return False
         is_current = self._token.is_current(self.sent)
