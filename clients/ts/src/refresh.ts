@@ -18,10 +18,12 @@ import {abortable, within} from './signal.js'
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {
   const parts = internals.get(client.onState)
   if (!parts) throw new TypeError('refreshToken needs a client of createClient or createSharedClient')
-  const [{tokens, clock, timeoutMs, closing}, transport] = parts
+  const [{tokens, renewals, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
   tokens.presumedUser = undefined
   tokens.retryAt = 0
+  // That new tokens were useless says nothing about the new permissions, or about the next user.
+  renewals.clear()
   tokens.discard('expiring')
   // No new token will tell whether the user is the same.
   if (isIdle || !tokens.user) tokens.notify('user')
