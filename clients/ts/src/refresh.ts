@@ -20,6 +20,7 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   if (!parts) throw new TypeError('refreshToken needs a client of createClient or createSharedClient')
   const [{tokens, renewals, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
+  tokens.refreshes++
   tokens.presumedUser = undefined
   tokens.retryAt = 0
   // That new tokens were useless says nothing about the new permissions, or about the next user.

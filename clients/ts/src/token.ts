@@ -50,6 +50,8 @@ export interface TokenProvider {
   userChanges: number
   /** How often `refreshToken` was called. */
   refreshes: number
+  /** The number of the `refreshToken` call that has found the current user, or of the next call if none has. */
+  userSince: number
   /** Increases with `discard` and `prefetch`. A token of a later generation than now is therefore requested after now. */
   generation: number
   /** The generation of the token that `get` returns. It lags behind during a prefetch. */
@@ -92,6 +94,8 @@ export function createTokenProvider(
   /** The reason for the next fetch. */
   let reason: TokenReason = 'first'
   let hasSeenJwt = false
+  /** How often `refreshToken` had been called when the last token arrived. */
+  let refreshesAtToken = 0
   /** Increases when the answers to earlier fetches become outdated. */
   let round = 0
   /** Until then, the token is not forgotten. Only a backend's is kept: it acts for no single user. */
@@ -168,6 +172,7 @@ export function createTokenProvider(
     retryAt: 0,
     userChanges: 0,
     refreshes: 0,
+    userSince: 0,
     generation: 0,
     currentGeneration: 0,
     holders: 0,
@@ -212,6 +217,7 @@ export function createTokenProvider(
       scheduleRenewal()
       if (user !== undefined && user !== tokens.user) tokens.notify('user')
       else if (next !== before) tokens.notify('token')
+      refreshesAtToken = tokens.refreshes
     },
     discard(why) {
       if (!isFetched) return
@@ -234,8 +240,10 @@ export function createTokenProvider(
       return () => listeners.delete(listener)
     },
     notify(change) {
-      if (change === 'user') tokens.userChanges++
-      if (change === 'refresh') tokens.refreshes++
+      if (change === 'user') {
+        tokens.userChanges++
+        tokens.userSince = Math.max(tokens.refreshes, refreshesAtToken + 1)
+      }
       for (const listener of listeners) listener(change)
     },
   }
@@ -248,7 +256,8 @@ export function createTokenProvider(
  */
 export function watchUser(tokens: TokenProvider): () => boolean {
   const {userChanges, refreshes} = tokens
-  return () => tokens.userChanges > userChanges && tokens.refreshes > refreshes
+  // What follows `refreshToken` belongs to the user that it finds, although their token arrives later.
+  return () => tokens.userChanges > userChanges && tokens.userSince > refreshes && tokens.refreshes > refreshes
 }
 
 /** The `sub` of a token; empty if it has none, or is not a JWT. */

@@ -16,3 +16,17 @@ test("the next user's publish gets a new token, although the previous user's wer
   await world.measure(refreshToken(client))
   await world.measure(expect(client.publish('chat', 3)).resolves.toMatchObject({seq: 1}))
 })
+
+test("a publish from before the next user's first token survives their next refreshToken", async () => {
+  const world = new Simulation()
+  let user = 'ada'
+  const client = world.connect({token: () => world.sign(['*'], user)})
+  await world.measure(client.subscribe('news').ready)
+  world.proxy.inject({name: 'gateway error', path: '/topics', status: 502, durationMs: 2_000})
+
+  user = 'bob'
+  const signedIn = refreshToken(client)
+  const published = client.publish('chat', 1)
+  await world.measure(signedIn)
+  await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toMatchObject({seq: 1})]))
+})
