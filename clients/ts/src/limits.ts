@@ -63,6 +63,9 @@ export const MARGIN_MS_MAX = 5_000
 /** After this much history that no subscriber wants, another round trip is likely to cost less than the rest. */
 export const SKIPPED_CHARS_MAX = 32_000
 
+/** That doesn't hold on a link that is slow enough to need this margin. */
+export const SLOW_MARGIN_MS = 3_000
+
 /** A stream that begins at most this long before a call counts as beginning at the call. */
 export const TOLERANCE_MS = 100
 

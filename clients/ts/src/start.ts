@@ -3,7 +3,15 @@
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {isNewer, type Place} from './cursor.js'
-import {CONNECTIONS_MAX, DRIFT_MAX, MARGIN_MS_MAX, MARGIN_MS_MIN, SKEW_MS_MAX, TOLERANCE_MS} from './limits.js'
+import {
+  CONNECTIONS_MAX,
+  DRIFT_MAX,
+  MARGIN_MS_MAX,
+  MARGIN_MS_MIN,
+  SKEW_MS_MAX,
+  SLOW_MARGIN_MS,
+  TOLERANCE_MS,
+} from './limits.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
@@ -98,8 +106,10 @@ export function locateStarts(
 ): boolean {
   const hasMargin = requested && !requested.time
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
+  // Even a tight margin may bring a gap from before the call, so it has to do only if the node doesn't send its time.
   const isTight =
-    !hasMargin || requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX
+    !hasMargin ||
+    (!time && (requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX))
   const exactUntil = requested && isInTime && isTight ? requested.calledAt + TOLERANCE_MS : -Infinity
   for (const subscriber of subscribers) {
     const {start} = subscriber
@@ -143,7 +153,8 @@ export function classify(
 /** Whether a stream that has got to a message is so far from a start that one which begins there is worth a request. */
 export function isFarAhead({start}: Subscriber, message: Message): boolean {
   // Early subscribers move together, while each fixed time needs a request of its own.
-  return start?.beginsEarlier ? Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN : start?.kind === 'early'
+  if (start?.beginsEarlier) return Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN
+  return start?.kind === 'early' && start.marginMs < SLOW_MARGIN_MS
 }
 
 /** Prepares a subscriber for a stream that begins at its call. */

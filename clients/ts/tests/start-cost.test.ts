@@ -59,6 +59,17 @@ test('subscriptions that share a stream get nothing from before their own time',
   expect(readers.map(({seen}) => seen)).toEqual([['gap', 2, 3], [2], [2, 3]])
 })
 
+test('a subscription whose first response takes 3 s gets no gap for what was lost before its call', async () => {
+  const world = new Simulation()
+  world.network.delayMs = () => 1_500
+  world.publish('none')
+  await world.clock.advance(3_200)
+
+  const {seen, ready} = read(world.connect(), 'none', 'now')
+  await world.measure(ready)
+  expect(seen).toEqual([])
+})
+
 test.each<[string, StartPosition, boolean]>([
   ['as the first', 'now', false],
   ['beside a quiet one', 'now', true],
