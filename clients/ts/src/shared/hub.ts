@@ -140,7 +140,10 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       // The topic's final message was published.
       topicEnded: (topic) => supportsTopicEnded && send('ended', topic),
       ready: () => send('ready', subscriber.cursor),
-      end: (error) => send('end', error && packError(error)),
+      end(error) {
+        tab.subscribers.delete(subscriptionId)
+        send('end', error && packError(error))
+      },
       drained: () => undefined,
     }
     return subscriber
