@@ -1,7 +1,8 @@
 // What the application, its backend and other users do.
 import type {StartPosition} from '../../src/index.js'
+import {failTokenRoute} from './faults.js'
 import {ListWatch} from './page/list.js'
-import type {Page} from './page/page.js'
+import {Page} from './page/page.js'
 import {MembersWatch, StatusWatch} from './page/presence.js'
 import {publish} from './page/publish.js'
 import {read} from './page/reader.js'
@@ -12,11 +13,17 @@ import {
   FORBIDDEN_TOPIC,
   FORBIDDEN_USER,
   FRIENDS,
+  inboxOf,
   LOBBY,
   OPEN_PATTERN,
   OPEN_TOPICS,
   ROOMS,
 } from './topics.js'
+
+const OPEN_TABS_MAX = 3
+
+/** How long an action waits for the client to replace a rejected token. */
+const RENEWAL_WAIT_MS = 3_000
 
 export type Action = (page: Page, random: Random) => void
 
@@ -29,12 +36,22 @@ export const BASIC_ACTIONS: readonly Action[] = [
   unsubscribe,
 ]
 
+/** Every scenario with shared tabs has these too. */
+export const TAB_ACTIONS: readonly Action[] = [
+  openOrCloseTab,
+  navigateDuringRenewal,
+  navigateDuringRenewal,
+  navigateDuringRenewal,
+]
+
 /** A scenario has some of these features, since a few that meet often find more than all at once. */
 export const FEATURES: Readonly<Record<string, readonly Action[]>> = {
-  history: [subscribeWithHistory],
+  history: [subscribeWithHistory, subscribeWithHistory, showLastValues],
   effects: [resubscribeAfterEachMessage],
-  publishes: [publishFromPage],
-  permissions: [enterRooms, loseRoom, (page) => page.refreshToken()],
+  publishes: [publishFromPage, publishFromPage, publishSteadily],
+  navigation: [navigate, navigateDuringRenewal],
+  users: [changeUser],
+  permissions: [enterRooms, publishToNewRoom, loseRoom, (page) => page.refreshToken()],
   rejections: [subscribeWithoutPermission, publishWithoutPermission],
   firewall: [runIntoFirewall],
   presence: [watchPresence, joinOrLeave, joinOrLeave],
@@ -71,6 +88,15 @@ function subscribeWithHistory(page: Page, random: Random): void {
   read(page, drawNames(random), from)
 }
 
+/** As the rows of a table do when they appear one after another, while their values change. */
+function showLastValues(page: Page, random: Random): void {
+  repeat(page, 4, random.pick([5, 150]), () => {
+    const topic = random.pick(OPEN_TOPICS)
+    read(page, [topic], {last: 1})
+    page.world.clock.after(random.between(0, page.world.roundTripMsMax), () => page.world.publish(topic))
+  })
+}
+
 /** A React effect that depends on the last message does this. */
 function resubscribeAfterEachMessage(page: Page, random: Random): void {
   const topic = random.pick(OPEN_TOPICS)
@@ -91,21 +117,106 @@ function publishFromPage(page: Page, random: Random): void {
   repeat(page, random.pick([1, 3]), random.pick([0, 40]), () => publish(page, topic))
 }
 
+/** As a page publishes its mouse position. Sometimes the client has no token meanwhile, and can't fetch one. */
+function publishSteadily(page: Page, random: Random): void {
+  const topic = random.pick(['none', 'none', 'chat'])
+  const latest = random.oneIn(2)
+  const hasOutage = page.world.settings.hasFaults && random.oneIn(3)
+  if (hasOutage) {
+    failTokenRoute(page.world, random)
+    page.refreshToken()
+  }
+  repeat(page, hasOutage ? 60 : 10, random.pick([15, 60]), () => publish(page, topic, {latest}))
+}
+
+/** The user clicks through some views, often before the last one has loaded. */
+function navigate(page: Page, random: Random): void {
+  repeat(page, random.pick([1, 3]), random.between(0, page.world.roundTripMsMax), () => {
+    showOnly(page, random.oneIn(2) ? drawNames(random) : [grantRoom(page, random)])
+  })
+}
+
+/** A view needs a new token, and the user clicks again in the tab that fetches it. Random timing rarely hits that. */
+function navigateDuringRenewal(page: Page, random: Random): void {
+  const {clock, settings} = page.world
+  const cancel = (): void => {
+    for (const tab of page.tabs) tab.onRenewal = undefined
+  }
+  for (const tab of page.openTabs) {
+    tab.onRenewal = () => {
+      cancel()
+      clock.after(settings.latencyMs, () => showOnly(tab, [grantRoom(tab, random)]))
+    }
+  }
+  clock.after(RENEWAL_WAIT_MS, cancel)
+  read(page, [grantRoom(page, random)])
+}
+
+/** Replaces all subscriptions in one tick. */
+function showOnly(page: Page, names: readonly string[]): void {
+  if (page.isClosed) return
+  page.unsubscribeAll()
+  read(page, names)
+}
+
+function openOrCloseTab(page: Page, random: Random): void {
+  const {library, openTabs, tabs, world} = page
+  if (openTabs.length < random.between(2, OPEN_TABS_MAX)) return load(new Page(world, library, tabs), random)
+
+  world.journal.record(`tab closes (hub in a ${world.settings.hub})`)
+  world.budget.allow('start')
+  page.close()
+}
+
+/** Another user signs in, perhaps some time after the previous one has signed out. */
+function changeUser(page: Page, random: Random): void {
+  const {account, accounts, clock, settings} = page.world
+  if (settings.token === 'constant' || !account.user) return
+
+  const signIn = (): void => {
+    const user = `user${accounts.length}`
+    switchTo(page, random, user)
+    const topics = [inboxOf(user), random.pick([inboxOf(account.user), ...OPEN_TOPICS.slice(0, 2)])]
+    repeat(page, topics.length, random.between(0, 2 * page.world.roundTripMsMax), () => read(page, topics.splice(0, 1)))
+  }
+  if (random.oneIn(2)) publish(page, 'chat')
+  if (random.oneIn(2)) return signIn()
+  switchTo(page, random, '')
+  clock.after(random.between(0, 1_000), signIn)
+}
+
+/** Follows docs/rights.md in every tab. The subscriptions that stay open continue as the next user's. */
+function switchTo({tabs, world}: Page, random: Random, user: string): void {
+  world.setUser(user)
+  for (const tab of tabs) {
+    // The publishes of a closed client continue.
+    if (tab.isClosed && tab.isIdle) continue
+    if (random.oneIn(2)) tab.unsubscribeAll()
+    world.budget.allow('start')
+    tab.refreshToken()
+  }
+}
+
 /** The user is added to one room after another, and the page opens each at once. */
 function enterRooms(page: Page, random: Random): void {
-  const {journal, tokenRoute} = page.world
-  repeat(page, random.pick([1, 2, 5]), random.pick([0, 40, 300]), () => {
-    const room = random.pick(ROOMS)
-    journal.record('grant', room)
-    tokenRoute.permissions.add(room)
-    read(page, [room])
-  })
+  repeat(page, random.pick([1, 2, 5]), random.pick([0, 40, 300]), () => read(page, [grantRoom(page, random)]))
+}
+
+function publishToNewRoom(page: Page, random: Random): void {
+  publish(page, grantRoom(page, random))
+}
+
+function grantRoom({world}: Page, random: Random): string {
+  const room = random.pick(ROOMS)
+  world.journal.record('grant', room)
+  world.account.grant(room)
+  return room
 }
 
 function loseRoom({world}: Page, random: Random): void {
   const room = random.pick(ROOMS)
   world.journal.record('revoke', room)
-  world.tokenRoute.permissions.delete(room)
+  world.account.revoke(room)
 }
 
 /** The page may give up while its request is in flight. */
@@ -121,9 +232,10 @@ function publishWithoutPermission(page: Page, random: Random): void {
 }
 
 function runIntoFirewall(page: Page, random: Random): void {
+  if (!page.world.settings.hasFaults) return
   page.world.recordFault('firewall')
   if (random.oneIn(2)) read(page, [BLOCKED])
-  else for (const text of ['text', BLOCKED, 'text']) publish(page, 'chat', text)
+  else for (const text of ['text', BLOCKED, 'text']) publish(page, 'chat', {text})
 }
 
 function watchPresence(page: Page, random: Random): void {

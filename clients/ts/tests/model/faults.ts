@@ -72,10 +72,14 @@ function limitRate(world: World, random: Random, path: string, durationMs: numbe
   world.proxy.inject({name: 'rate limit', path, status, durationMs, passing, headers})
 }
 
-function failTokenRoute(world: World, random: Random): void {
+export function failTokenRoute(world: World, random: Random): void {
   const durationMs = random.between(100, 8_000)
+  world.budget.forfeitTokens()
   world.recordFault('token route fails', durationMs)
-  world.tokenRoute.inject(random.pick(['throws', 'hangs', 'returns an error page']), durationMs)
+  world.tokenRoute.inject(
+    random.pick(['throws', 'hangs', 'returns an error page', 'returns an expired token']),
+    durationMs,
+  )
 }
 
 function failDatabase(world: World, random: Random): void {

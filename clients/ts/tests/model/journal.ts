@@ -5,6 +5,7 @@ export type Violation =
   | '1: a message is lost without a gap'
   | '1: a message is repeated or out of order'
   | '1: a message was not asked for'
+  | '1: a gap has no reason'
   | '1: a deletion is reported after a newer message'
   | '1: presence is wrong or repeated'
   | '1: a publish is not stored once and in order'
@@ -12,7 +13,6 @@ export type Violation =
   | '2: history is missing'
   | '3: a subscription is rejected for a topic of another'
   | '3: a subscription is rejected on an outdated token'
-  | '3: a forbidden subscription fails late'
   | '4: too many requests'
   | '4: too many token fetches'
   | '5: a call fails without a reason'
@@ -21,6 +21,9 @@ export type Violation =
   | '7: a list shows outdated rows'
   | '7: a list loads without a reason'
   | '8: a token is requested for an unused topic'
+  | '9: something is late without a fault'
+  | '10: a publish is sent as another user'
+  | "10: a new subscription has the previous user's permissions"
   | 'the client reports an uncaught error'
 
 /** What has happened in one run. */
@@ -30,6 +33,8 @@ export class Journal {
   readonly events = new Set<string>()
   /** For each violation, the number of lines up to its first occurrence. */
   readonly violations = new Map<Violation, number>()
+  /** How many calls the application has made, in all tabs. */
+  calls = 0
   readonly #clock: Clock
 
   constructor(clock: Clock) {

@@ -1,14 +1,14 @@
 // Runs the client through simulated scenarios. tests/README.md describes the model, and `make client-model` its options.
 import {expect, test} from 'vitest'
 
-import type {Library} from './page/page.js'
+import {loadLibrary} from './library.js'
 import {describeFailures, search, trace} from './search.js'
 
 const FIXED_RUNS = 300
 
 const FIRST_SEED = Number(process.env['MODEL_SEED'] || 1)
 const RUNS = Number(process.env['MODEL_RUNS'] || FIXED_RUNS)
-const library = (await import(process.env['MODEL_CLIENT'] || '../../src/index.js')) as Library
+const library = await loadLibrary(process.env['MODEL_CLIENT'] || undefined)
 
 /** The events that show that each feature and each fault has taken effect. */
 const COVERAGE = {
@@ -16,11 +16,14 @@ const COVERAGE = {
   lifecycle: ['unsubscribe', 'effect runs again', 'close'],
   deliveries: ['message', 'gap (retention)', 'gap (recreated)', 'gap (epoch)', 'deletion'],
   publishes: ['acknowledged', 'acknowledged again', 'publish fails (topic-not-found)'],
+  latest: ['publish (latest)', 'replaced'],
+  tabs: ['tab closes (hub in a tab)', 'tab closes (hub in a worker)'],
+  users: ['sign in', 'sign out', 'publish fails (user-changed)', 'subscription fails (unauthenticated)'],
   presence: ['join or leave', 'members', 'status'],
   lists: ['rows', 'removal', 'bulk update', 'reload', 'load fails'],
   transports: ['live (stream)', 'live (polling)', 'live (buffered)'],
   permissions: ['grant', 'revoke', 'refreshToken', 'subscription fails (forbidden)'],
-  tokens: ['tokenFor', 'token request (expiring)', 'token request (refused)'],
+  tokens: ['tokenFor', 'token request (expiring)', 'token request (refused)', 'token route returns an expired token'],
   tokenRoute: ['token route throws', 'token route hangs', 'token route returns an error page'],
   network: ['cut', 'silence', 'no free connection', 'unreadable response'],
   proxy: ['rate limit on /sse', 'rate limit on /topics', 'rejected by rate limit', 'rejected by gateway error'],

@@ -1,22 +1,29 @@
 // Races that the model's search finds only once in thousands of runs. These tests force their order of events.
 import {expect, test} from 'vitest'
 
-import * as library from '../../src/index.js'
+import {loadLibrary} from './library.js'
 import {Page} from './page/page.js'
 import {read} from './page/reader.js'
 import {Random} from './random.js'
 import type {Settings} from './settings.js'
+import {FORBIDDEN_TOPIC} from './topics.js'
+import {replaceGlobals} from './world/globals.js'
 import {World} from './world/world.js'
 
+const library = await loadLibrary()
+
 const SETTINGS: Settings = {
+  hasFaults: true,
   latencyMs: 100,
   runtime: 'server',
   hasCorsOnErrors: false,
   connections: Infinity,
   transport: 'stream',
   streamPerSubscription: false,
+  hub: 'none',
   token: 'constant',
   tokenSeconds: 3_600,
+  messageChars: 4,
   skewMs: 0,
   ending: 'close',
 }
@@ -46,7 +53,7 @@ test('no timer remains after two polls in a row were asked to move', async () =>
   const world = new World({...SETTINGS, latencyMs: 1, transport: 'polling'}, new Random(1))
   const page = new Page(world, library)
   // The client waits as long as it may before it moves.
-  page.clock.random = () => 0.99
+  world.deviceClock.random = () => 0.99
   read(page, ['chat'])
   await world.clock.advance(1_000)
 
@@ -57,7 +64,7 @@ test('no timer remains after two polls in a row were asked to move', async () =>
   page.close()
   await world.clock.advance(0)
 
-  expect([...page.clock.timers]).toEqual([])
+  expect([...world.deviceClock.timers]).toEqual([])
 })
 
 test.each(['starts', 'joins'])('a subscription that %s a stream after a deletion learns of the next', async (role) => {
@@ -80,4 +87,21 @@ test.each(['starts', 'joins'])('a subscription that %s a stream after a deletion
   await world.clock.advance(10_000)
 
   expect(page.pending()).toBeUndefined()
+})
+
+test('a hub asks for no token for a subscription that was rejected', async () => {
+  const world = new World({...SETTINGS, hub: 'worker', token: 'tokenFor'}, new Random(1))
+  const restoreGlobals = replaceGlobals(world)
+  try {
+    const page = new Page(world, library)
+    for (const topic of ['chat', FORBIDDEN_TOPIC, 'jobs']) {
+      read(page, [topic])
+      await world.clock.advance(10_000)
+    }
+  } finally {
+    restoreGlobals()
+  }
+
+  expect(world.journal.events).toContain('subscription fails (forbidden)')
+  expect([...world.journal.violations.keys()]).toEqual([])
 })

@@ -1,10 +1,12 @@
-import {BASIC_ACTIONS, FEATURES, load} from './actions.js'
+import {BASIC_ACTIONS, FEATURES, load, TAB_ACTIONS} from './actions.js'
 import {FAULTS} from './faults.js'
-import {BROKER_URL, Page, type Library} from './page/page.js'
+import type {Library} from './library.js'
+import {Page} from './page/page.js'
 import {publish} from './page/publish.js'
 import {Random} from './random.js'
 import {drawSettings} from './settings.js'
 import {OPEN_TOPICS} from './topics.js'
+import {replaceGlobals} from './world/globals.js'
 import {World} from './world/world.js'
 
 /** Once the faults are over, what the application has waited for longest must complete within this time. */
@@ -18,12 +20,6 @@ const ACTION_MS_MAX = 5_000
 
 /** An idle client may still finish discovering the nodes, which takes one request timeout at most. */
 const IDLE_AFTER_MS = 10_000
-
-const LOCATIONS = {
-  server: undefined,
-  'same-origin page': {origin: BROKER_URL},
-  'cross-origin page': {origin: 'https://application.invalid'},
-}
 
 /** Runs a build of the client through the scenario of a seed. Runs must not overlap, since they replace globals. */
 export async function run(library: Library, seed: number): Promise<World> {
@@ -43,21 +39,23 @@ export async function run(library: Library, seed: number): Promise<World> {
 
 /** Each step has its own generator, so that every build of the client meets the same steps. */
 async function act(page: Page, random: Random): Promise<void> {
-  const {world} = page
+  const {library, tabs, world} = page
+  const hasTabs = world.settings.hub !== 'none'
   const features = Object.values(FEATURES).filter(() => random.oneIn(3))
-  const actions = [...BASIC_ACTIONS, ...features.flat()]
-  const faults = FAULTS.filter(() => random.oneIn(6))
+  const actions = [...BASIC_ACTIONS, ...features.flat(), ...(hasTabs ? TAB_ACTIONS : [])]
+  const faults = world.settings.hasFaults ? FAULTS.filter(() => random.oneIn(4)) : []
 
   if (faults.length > 0 && random.oneIn(3)) random.pick(faults)(world, random.fork())
   load(page, random.fork())
+  if (hasTabs) load(new Page(world, library, tabs), random.fork())
 
-  for (let steps = random.pick([5, 15, 30, 45]); steps > 0; steps--) {
+  for (let steps = random.pick([5, 5, 10, 15, 20, 45]); steps > 0; steps--) {
     // Without a pause, two steps are in the same tick.
     const pauseMs = random.between(0, random.pick([0, 30, 200, 1_500, world.roundTripMsMax]))
     if (pauseMs > 0) await world.clock.advance(pauseMs)
 
     if (faults.length > 0 && random.oneIn(12)) random.pick(faults)(world, random.fork())
-    else random.pick(actions)(page, random.fork())
+    else random.pick(actions)(random.pick(page.openTabs), random.fork())
   }
 }
 
@@ -68,55 +66,36 @@ async function recover(page: Page): Promise<void> {
   await complete(page)
 
   for (const topic of OPEN_TOPICS) world.publish(topic)
-  publish(page, 'chat')
+  for (const tab of page.openTabs) publish(tab, 'chat')
   await complete(page)
 }
 
 /** Checks invariant 6: a closed or idle client leaves nothing behind, once its publishes have ended. */
 async function end(page: Page): Promise<void> {
-  const {clock, journal, network, settings} = page.world
-  if (settings.ending === 'unsubscribe') {
-    for (const watcher of page.watchers) watcher.stop()
-    await clock.advance(IDLE_AFTER_MS)
-  } else {
-    page.close()
-    await clock.advance(0)
+  const {browser, clock, deviceClock, journal, network, settings} = page.world
+  for (const tab of page.openTabs) {
+    if (settings.ending === 'unsubscribe') tab.unsubscribeAll()
+    else tab.close()
   }
+  // A hub outlives the client that has started it, and becomes idle.
+  await clock.advance(settings.ending === 'unsubscribe' || settings.hub !== 'none' ? IDLE_AFTER_MS : 0)
   await complete(page)
 
-  const timers = [...page.clock.timers].map(({ms}) => `${Math.round(ms)} ms`)
-  if (timers.length > 0 || network.open.size > 0) {
-    journal.violate('6: a timer or a connection remains', `timers [${timers}], ${network.open.size} connections`)
+  const timers = [...deviceClock.timers].map(({ms}) => `${Math.round(ms)} ms`)
+  if (timers.length > 0 || network.open.size > 0 || browser.locks.held > 0) {
+    const detail = `timers [${timers}], ${network.open.size} connections, ${browser.locks.held} locks`
+    journal.violate('6: a timer or a connection remains', detail)
   }
 }
 
 async function complete(page: Page): Promise<void> {
   const {clock, journal, roundTripMsMax} = page.world
   const deadlines = new Map<string, number>()
-  for (let pending = page.pending(); pending; pending = page.pending()) {
+  const findPending = (): string | undefined => page.tabs.map((tab) => tab.pending()).find(Boolean)
+  for (let pending = findPending(); pending; pending = findPending()) {
     const deadline = deadlines.get(pending) ?? clock.now() + RECOVERY_MS_MAX + RECOVERY_ROUND_TRIPS_MAX * roundTripMsMax
     deadlines.set(pending, deadline)
     if (clock.now() >= deadline) return journal.violate('5: something never completes', pending)
     await clock.advance(2_000)
-  }
-}
-
-/** Gives the client a page's origin and a console. Returns a function that undoes this. */
-function replaceGlobals({journal, settings}: World): () => void {
-  const {console, location} = globalThis
-  const {stackTraceLimit} = Error
-  Object.assign(globalThis, {
-    location: LOCATIONS[settings.runtime],
-    console: {
-      warn: (text: string) => journal.record('warning', text),
-      error: (error: unknown) => journal.violate('the client reports an uncaught error', `${error}`),
-    },
-  })
-  // Every abort creates an error, and capturing their stacks is slow.
-  Error.stackTraceLimit = 0
-
-  return () => {
-    Object.assign(globalThis, {console, location})
-    Error.stackTraceLimit = stackTraceLimit
   }
 }

@@ -2,7 +2,7 @@ import {setImmediate} from 'node:timers/promises'
 import {inspect} from 'node:util'
 
 import type {Violation} from './journal.js'
-import type {Library} from './page/page.js'
+import type {Library} from './library.js'
 import {run} from './run.js'
 
 const SEEDS_SHOWN_MAX = 8

@@ -23,6 +23,11 @@ export const FORBIDDEN_USER = 'eve'
 /** The firewall rejects every request that contains this word, as a topic or in a message. */
 export const BLOCKED = 'blocked'
 
+/** Only this user has access to it. */
+export function inboxOf(user: string): string {
+  return `inbox:${user}`
+}
+
 export function isPattern(name: string): boolean {
   return name.endsWith('*')
 }

@@ -2,9 +2,9 @@ import {onTestFinished} from 'vitest'
 
 import {createClient, type Client, type SchemalessOptions} from '../../src/index.js'
 import {encodeToken} from '../model/broker/token.js'
-import {BROKER_URL} from '../model/page/page.js'
 import {Random} from '../model/random.js'
 import {drawSettings} from '../model/settings.js'
+import {BROKER_URL} from '../model/world/network.js'
 import {World} from '../model/world/world.js'
 
 export const ROUND_TRIP_MS = 150
@@ -16,7 +16,10 @@ export class Simulation extends World {
 
   constructor() {
     const random = new Random(1)
-    super({...drawSettings(random), runtime: 'server', connections: Infinity, transport: 'stream'}, random)
+    super(
+      {...drawSettings(random), runtime: 'server', connections: Infinity, transport: 'stream', messageChars: 4},
+      random,
+    )
     this.network.delayMs = () => ROUND_TRIP_MS / 2
   }
 

@@ -39,7 +39,10 @@ export class Broker {
     const {authorization} = request.headers
     if (!authorization) return sendProblem(response, 401, 'unauthenticated')
     const claims = decodeToken(authorization)
-    if (!claims || claims.exp * 1_000 <= this.clock.date()) return sendProblem(response, 401, 'invalid-token')
+    if (!claims) return sendProblem(response, 401, 'invalid-token')
+    if (claims.exp * 1_000 <= this.clock.date()) {
+      return sendProblem(response, 401, 'invalid-token', {detail: 'The token has expired.'})
+    }
 
     if (pathname === '/sse') return this.#serveStream(request, claims, response)
     if (pathname === '/cursor') return sendJson(response, 200, {cursor: this.log.cursor()})
@@ -47,6 +50,11 @@ export class Broker {
     if (request.method === 'POST' && pathname.startsWith('/topics/'))
       return this.#servePublish(request, claims, response)
     throw new Error(`the model's broker has no route for ${request.method} ${pathname}`)
+  }
+
+  /** The log of a cursor's epoch. */
+  logOf(cursor: string): Log {
+    return this.logs.find(({epoch}) => cursor.startsWith(epoch)) as Log
   }
 
   publish(topic: string, content: Content): Acknowledgement {

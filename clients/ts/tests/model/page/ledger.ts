@@ -23,12 +23,8 @@ export class Ledger {
       this.#log = log
       this.#position = parseCursor(from.after)?.position ?? 0
     }
-    const isHistory = (entry: Entry): boolean => {
-      if (from === 'earliest') return !log.losses.has(entry)
-      if (from === 'now' || 'last' in from) return false
-      return 'since' in from ? entry.time >= from.since.getTime() : entry.position > this.#position
-    }
-    this.#settled = new Set(logs.flatMap((log) => log.select(names)).filter((entry) => !isHistory(entry)))
+    const isOwed = (entry: Entry): boolean => (from === 'earliest' ? !log.losses.has(entry) : isHistory(entry, from))
+    this.#settled = new Set(logs.flatMap((log) => log.select(names)).filter((entry) => !isOwed(entry)))
   }
 
   /** The messages that the subscription has yet to get. */
@@ -49,12 +45,12 @@ export class Ledger {
   }
 
   recordCursor(cursor: string): void {
-    this.#log ??= this.#logOf(cursor)
+    this.#log ??= this.#world.broker.logOf(cursor)
   }
 
   recordMessage(id: string): Entry {
     const {journal} = this.#world
-    const log = this.#logOf(id)
+    const log = this.#world.broker.logOf(id)
     const entry = log.entryAt(id)
     if (log !== this.#log) {
       journal.violate('1: a message is lost without a gap', `${this.#label} has changed its epoch`)
@@ -74,7 +70,7 @@ export class Ledger {
 
   /** A gap covers only messages that are really gone. */
   recordGap({reason, topics, firstAvailable}: Gap): void {
-    const log = this.#logOf(firstAvailable)
+    const log = this.#world.broker.logOf(firstAvailable)
     this.#log ??= log
     if (reason === 'epoch' && log !== this.#log) {
       this.#log = log
@@ -82,8 +78,11 @@ export class Ledger {
     }
     this.waive((entry) => log.losses.has(entry) && (topics.length === 0 || topics.includes(entry.topic)))
   }
+}
 
-  #logOf(cursor: string): Log {
-    return this.#world.broker.logs.find(({epoch}) => cursor.startsWith(epoch)) as Log
-  }
+/** Whether a start position is certain to include a message that was published before the call. */
+export function isHistory({position, time}: Entry, from: StartPosition): boolean {
+  if (typeof from === 'string') return from === 'earliest'
+  if ('since' in from) return time >= from.since.getTime()
+  return 'after' in from && position > (parseCursor(from.after)?.position ?? 0)
 }

@@ -60,6 +60,7 @@ export class ListWatch extends Watch {
     const load = rows.get(MARKER)?.version ?? 0
     this.#shown = describeRows([...rows.values()].filter(({id}) => id !== MARKER))
     this.record('rows', `of load ${load}: ${this.#shown}`)
+    this.markStarted()
 
     if (load !== this.#shownLoad && load < Math.max(this.#shownLoad, this.#wantedLoad)) {
       journal.violate('7: a list shows outdated rows', `${this.label} load ${load}`)

@@ -16,6 +16,7 @@ export class MembersWatch extends Watch {
       onChange: (members) => {
         this.#shown = describeMembers([...members.values()])
         this.record('members', this.#shown)
+        this.markStarted()
       },
       onJoin: (member) => this.#onJoin(describeMembers([member])),
       onError: this.onError,
@@ -54,6 +55,7 @@ export class StatusWatch extends Watch {
 
   #onChange(status: string): void {
     this.record('status', status)
+    this.markStarted()
     if (status === this.#shown) this.page.world.journal.violate('1: presence is wrong or repeated', this.label)
     this.#shown = status
   }

@@ -1,55 +1,118 @@
 import type {Acknowledgement, ReplError} from '../../../src/index.js'
-import {BLOCKED, OPEN_TOPICS} from '../topics.js'
+import {BLOCKED, ROOMS} from '../topics.js'
+import type {Account} from '../world/account.js'
+import {RENEWAL_WINDOW_MS} from '../world/deadline.js'
 import type {Page} from './page.js'
 
-interface Value {
+/** The default retry timeout of a `latest` value. */
+const LATEST_TIMEOUT_MS = 2_000
+
+/** After this many useless tokens, a rejected publish gets no new one for some time: see docs/protocol.md. */
+const USELESS_TOKENS_MAX = 2
+
+interface Options {
+  readonly text?: string
+  readonly latest?: boolean
+}
+
+interface Value extends Required<Options> {
   /** Increases in the order of the calls. */
   readonly call: number
-  readonly text: string
+  readonly tab: number
+  readonly author: string
 }
 
 /** Publishes a message from the page, and checks the result. */
-export function publish(page: Page, topic: string, text = 'text'): void {
-  const {budget, journal, tokenRoute} = page.world
-  const label = page.recordCall('publish', `${topic} ${text}`)
-  const value: Value = {call: Number(label.slice(1)), text}
-  const {blindRefreshes} = page
+export function publish(page: Page, topic: string, options: Options = {}): void {
+  new Publish(page, topic, options).send()
+}
 
-  if (!page.publishedTopics.has(topic)) budget.allow('backoff')
-  page.publishedTopics.add(topic)
-  budget.allow(page.watchers.size > 0 && !tokenRoute.isFailing ? 'publish' : 'publish without a token')
-  if (text === BLOCKED) budget.allow('blocked call')
+class Publish {
+  readonly #page: Page
+  readonly #topic: string
+  readonly #label: string
+  readonly #value: Value
+  readonly #calledAt: number
+  readonly #account: Account
+  readonly #blindRefreshes: number
 
-  const onAcknowledged = (acknowledgement: Acknowledgement): void => {
-    journal.record(acknowledgement.repeated ? 'acknowledged again' : 'acknowledged', `${label} ${acknowledgement.id}`)
-    page.hasMetBroker = true
-    if (!isStoredInOrder(page, topic, value, acknowledgement)) {
-      journal.violate('1: a publish is not stored once and in order', label)
+  constructor(page: Page, topic: string, {text = 'text', latest = false}: Options) {
+    const {account, clock, journal} = page.world
+    this.#page = page
+    this.#topic = topic
+    this.#label = page.recordCall(latest ? 'publish (latest)' : 'publish', `${topic} ${text}`)
+    this.#value = {call: journal.calls, tab: page.number, author: account.user, text, latest}
+    this.#calledAt = clock.date()
+    this.#account = account
+    this.#blindRefreshes = page.blindRefreshes
+  }
+
+  send(): void {
+    const {client, isIdle, publishedTopics, world} = this.#page
+    if (!publishedTopics.has(this.#topic)) world.budget.allow('backoff')
+    publishedTopics.add(this.#topic)
+    world.budget.allow(isIdle ? 'publish of an idle client' : 'publish')
+    if (this.#value.text === BLOCKED) world.budget.allow('blocked call')
+
+    const result = client.publish(this.#topic, this.#value, {latest: this.#value.latest}).then(
+      (acknowledgement) => this.#onAcknowledged(acknowledgement),
+      (error: ReplError) => this.#onFailed(error),
+    )
+    this.#page.track(this.#label, result)
+  }
+
+  #onAcknowledged({id, repeated}: Acknowledgement): void {
+    const {broker, journal} = this.#page.world
+    const {call, latest, tab} = this.#value
+    journal.record(repeated ? 'acknowledged again' : 'acknowledged', `${this.#label} ${id}`)
+    this.#page.hasMetBroker = true
+
+    const log = broker.logOf(id)
+    const stored = log.entryAt(id).value as Value
+    const isReplaced = latest && stored.latest && stored.call > call
+    if (isReplaced) return journal.record('replaced', this.#label)
+
+    // A `latest` value has no idempotency key, so a retry may store it again.
+    const values = log.select([this.#topic]).map(({value}) => value as Value)
+    const [first, ...later] = values.filter((value) => value.tab === tab && value.call >= call)
+    const mayRepeat = latest && !this.#page.world.isUnhindered
+    const isOnce = mayRepeat || later.every((value) => value.call > call)
+    if (stored.call !== call || first?.call !== call || !isOnce) {
+      journal.violate('1: a publish is not stored once and in order', this.#label)
     }
   }
-  const onFailed = (error: ReplError): void => {
-    journal.record(`publish fails (${error.code})`, label)
-    if (error.code === 'user-changed' && page.blindRefreshes > blindRefreshes) return
-    if (!mayFail(page, topic, value, error))
-      journal.violate('5: a call fails without a reason', `${label} ${error.message}`)
+
+  #onFailed(error: ReplError): void {
+    const {clock, journal} = this.#page.world
+    journal.record(`publish fails (${error.code})`, this.#label)
+    if (!this.#mayFail(error)) journal.violate('5: a call fails without a reason', `${this.#label} ${error.message}`)
+    if (isForbidden(error)) this.#page.publishRejections.push(clock.date())
   }
 
-  page.unsettled.add(label)
-  void page.client
-    .publish(topic, value)
-    .then(onAcknowledged, onFailed)
-    .finally(() => page.unsettled.delete(label))
+  #mayFail(error: ReplError): boolean {
+    const page = this.#page
+    const {account, clock, hidesProxyErrors, isUnhindered, tokenRoute} = page.world
+    if (page.mayDoubtAddress(error)) return true
+    if (isForbidden(error)) return this.#mayBeForbidden()
+    if (error.code === 'user-changed') return account !== this.#account || page.blindRefreshes > this.#blindRefreshes
+    if (error.code === 'unauthenticated') return page.world.wasSignedOutSince(this.#account)
+    if (error.code === 'invalid-token') return tokenRoute.firstStaleAt !== undefined
+    if (this.#value.text === BLOCKED) return error.code === (hidesProxyErrors ? 'unreachable' : 'status-403')
+
+    const mayBeStale = !isUnhindered || clock.date() - this.#calledAt >= LATEST_TIMEOUT_MS
+    return this.#value.latest && mayBeStale && error instanceof page.library.UnavailableError
+  }
+
+  /** The user must have lacked the permission, unless the client could not fetch a token that has it. */
+  #mayBeForbidden(): boolean {
+    const {publishRejections, world} = this.#page
+    const recent = publishRejections.filter((date) => date > this.#calledAt - RENEWAL_WINDOW_MS)
+    const canRenew = world.settings.token !== 'constant' && recent.length < USELESS_TOKENS_MAX
+    if (!canRenew && ROOMS.includes(this.#topic)) return true
+    return !this.#account.hasHadAccessSince(this.#topic, this.#calledAt)
+  }
 }
 
-function isStoredInOrder({world}: Page, topic: string, {call}: Value, {id}: Acknowledgement): boolean {
-  const log = world.broker.logs.find(({epoch}) => id.startsWith(epoch))
-  const [first, ...later] = log?.select([topic]).filter(({value}) => (value as Value).call >= call) ?? []
-  if (!first || log?.cursor(first.position) !== id) return false
-  return (first.value as Value).call === call && later.every(({value}) => (value as Value).call > call)
-}
-
-function mayFail(page: Page, topic: string, {text}: Value, error: ReplError): boolean {
-  if (page.mayDoubtAddress(error)) return true
-  if (text === BLOCKED) return error.code === (page.world.hidesProxyErrors ? 'unreachable' : 'status-403')
-  return !OPEN_TOPICS.includes(topic) && ['forbidden', 'topic-not-found'].includes(error.code)
+function isForbidden({code}: ReplError): boolean {
+  return code === 'forbidden' || code === 'topic-not-found'
 }

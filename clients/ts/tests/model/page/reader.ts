@@ -1,8 +1,9 @@
 import type {Gap, Message, StartPosition, Subscription} from '../../../src/index.js'
 import type {Entry} from '../broker/log.js'
 import {includes, isPattern, RETENTION} from '../topics.js'
+import {checkDeadline} from '../world/deadline.js'
 import {Deletions} from './deletions.js'
-import {Ledger} from './ledger.js'
+import {isHistory, Ledger} from './ledger.js'
 import type {Page} from './page.js'
 import {Watch} from './watch.js'
 
@@ -78,6 +79,7 @@ class Reader extends Watch {
     const entry = this.#ledger.recordMessage(id)
     this.#received.push(entry)
     delivered.add(id)
+    checkDeadline(world, Math.max(this.calledAt, entry.time), `${this.label} gets ${id}`)
     if (!watchers.has(this) || !includes(this.names, topic)) {
       world.journal.violate('1: a message was not asked for', `${this.label} ${id}`)
     }
@@ -86,6 +88,7 @@ class Reader extends Watch {
 
   #onGap(gap: Gap): void {
     this.record(`gap (${gap.reason})`, `${gap.topics}`)
+    if (!this.#hasReason(gap)) this.page.world.journal.violate('1: a gap has no reason', this.label)
     this.#ledger.recordGap(gap)
     if (gap.reason === 'epoch') {
       this.#expectsReplay = true
@@ -100,6 +103,7 @@ class Reader extends Watch {
     this.#waiveWhileOpening()
     this.#deletions.expectFromNow()
     this.#isReady = true
+    this.markStarted()
     if (this.#tail) this.#checkTail(this.#tail)
   }
 
@@ -110,17 +114,37 @@ class Reader extends Watch {
     if (this.#tail) this.#ledger.waive(({topic, time}) => RETENTION[topic] === 0 || time <= this.calledAt + PROMPT_MS)
   }
 
-  #checkIsNew(id: string, entry: Entry): void {
+  /** Each topic of a gap must have lost a message from after the subscription's start. */
+  #hasReason({reason, topics, requested, firstAvailable}: Gap): boolean {
+    const {broker} = this.page.world
+    const log = broker.logOf(firstAvailable)
+    if (reason === 'epoch') return log !== broker.logs[0]
+
+    // A stream that resumes for several subscriptions begins at their oldest cursor: see docs/protocol.md.
+    const hasCursor = this.#isReady || (typeof this.#from === 'object' && 'after' in this.#from)
+    const isWanted = (entry: Entry): boolean =>
+      hasCursor ? isHistory(entry, {after: requested}) : this.#expectsReplay || this.#mayBeAfterStart(entry)
+
+    const lost = log.select(this.names).filter((entry) => log.losses.has(entry) && isWanted(entry))
+    return topics.length > 0 && topics.every((topic) => lost.some((entry) => entry.topic === topic))
+  }
+
+  #mayBeAfterStart(entry: Entry): boolean {
     const {journal, roundTripMsMax, settings} = this.page.world
-    if (this.#deliveredBeforeCall.has(id)) {
-      journal.violate('2: a new subscription repeats an earlier delivery', this.label)
-    }
+    if (this.#from !== 'now' && !this.#tail) return isHistory(entry, this.#from)
 
     // Messages that are in transit count as new. That may take long with polls, or on a silent connection.
     const isTransitBounded = settings.transport === 'stream' && !journal.events.has('silence')
-    const ageMs = this.calledAt - entry.time
-    if (isTransitBounded && ageMs > roundTripMsMax + PROMPT_MS) {
-      journal.violate('1: a message was not asked for', `${this.label} began ${ageMs} ms after it`)
+    return !isTransitBounded || this.calledAt - entry.time <= roundTripMsMax + PROMPT_MS
+  }
+
+  #checkIsNew(id: string, entry: Entry): void {
+    const {journal} = this.page.world
+    if (this.#deliveredBeforeCall.has(id)) {
+      journal.violate('2: a new subscription repeats an earlier delivery', this.label)
+    }
+    if (!this.#mayBeAfterStart(entry)) {
+      journal.violate('1: a message was not asked for', `${this.label} began ${this.calledAt - entry.time} ms after it`)
     }
   }
 

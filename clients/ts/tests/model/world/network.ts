@@ -2,10 +2,12 @@ import type {HttpRequest} from '../broker/http.js'
 import {Connection} from './connection.js'
 import type {World} from './world.js'
 
+export const BROKER_URL = 'https://broker.invalid'
+
 /** The client's `fetch`, with latency, CORS, and a browser's limit on connections. */
 export class Network {
   readonly open = new Set<Connection>()
-  requests = 0
+  #requests = 0
   /** The requests that wait for a free connection. */
   readonly #queued = new Map<Connection, HttpRequest>()
   readonly #world: World
@@ -20,7 +22,7 @@ export class Network {
     if (init.signal?.aborted) return Promise.reject(init.signal.reason)
 
     const request = toRequest(`${url}`, init)
-    const label = `r${++this.requests}`
+    const label = `r${++this.#requests}`
     journal.record(
       'request',
       `${label} ${request.method} ${decodeURIComponent(request.url.pathname + request.url.search)}`,
