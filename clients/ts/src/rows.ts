@@ -28,6 +28,12 @@ export interface RowSource<Row> {
    * be sent as a string.
    */
   readonly key?: ((row: Row) => string | number) | undefined
+  /**
+   * Returns the version of a row, which must increase with each update. The list ignores a published row whose version
+   * is lower than that of its current row. Loads and deletions apply regardless of versions. By default, the list shows
+   * the row that the broker stored last.
+   */
+  readonly version?: ((row: Row) => number | string) | undefined
 }
 
 /** Options of {@link watchRows}. */
@@ -56,11 +62,19 @@ export interface LiveList {
   unsubscribe(): void
 }
 
+/** The net effect of one or more messages on a row. */
+interface Change<Row> {
+  /** The new row, or `undefined` to remove it. */
+  readonly row: Row | undefined
+  /** Whether any of the messages was a deletion, after which the row's versions may start again. */
+  readonly wasDeleted: boolean
+}
+
 /**
  * Keeps a list in sync with rows of your database. Your backend must publish the changes of each row to the topic in
- * the order of their commits. Each message contains the whole row. A message of the type `deleted` removes the row from
- * the list, and needs only the fields of the row's key. The value `null` reloads the list. Any other value that is not
- * a row also reloads the list, and logs a warning.
+ * the order of their commits, unless you pass `version`. Each message contains the whole row. A message of the type
+ * `deleted` removes the row from the list, and needs only the fields of the row's key. The value `null` reloads the
+ * list. Any other value that is not a row also reloads the list, and logs a warning.
  *
  * The function subscribes before it loads the rows, so each change is in the loaded rows, or arrives as a message, or
  * both.
@@ -68,7 +82,7 @@ export interface LiveList {
 export function watchRows<Row>(
   client: Pick<Client, keyof Client>,
   topic: string,
-  {load, key = idOf, onChange, onLoadError = warn, onError = report}: WatchRowsOptions<Row>,
+  {load, key = idOf, version, onChange, onLoadError = warn, onError = report}: WatchRowsOptions<Row>,
 ): LiveList {
   const [context] = internals.get(client.onState) ?? []
   if (!context) throw new TypeError('watchRows needs a client of createClient or createSharedClient')
@@ -79,8 +93,8 @@ export function watchRows<Row>(
   let rows: Map<string, Row> | undefined
   /** The only load whose result counts. It stays set during the backoff that follows it. */
   let loading: AbortController | undefined
-  /** Each row's last change since that load began. */
-  const changes = new Map<string, Message>()
+  /** How each row has changed since that load began. */
+  const changes = new Map<string, Change<Row>>()
   /** Whether changes may have been missed since the last load began. */
   let isStale = false
   /** The value of `states.retries` when the last load began. */
@@ -91,19 +105,35 @@ export function watchRows<Row>(
   // Drivers load a `bigint` as a string, where a trigger publishes a number.
   const keyOf = (row: Row): string => String(exactKey(row, key))
 
-  const apply = (list: Map<string, Row>, changes: Iterable<Message>): void => {
-    for (const {type, value} of changes as Iterable<Message<Row>>) {
-      if (type === 'deleted') list.delete(keyOf(value))
-      else list.set(keyOf(value), value)
+  const isOutdated = ({row, wasDeleted}: Change<Row>, current: Row | undefined): boolean => {
+    if (!version || wasDeleted || row === undefined || current === undefined) return false
+    return version(row) < version(current)
+  }
+
+  const apply = (list: Map<string, Row>, changes: Iterable<[string, Change<Row>]>): void => {
+    for (const [id, change] of changes) {
+      if (change.row === undefined) list.delete(id)
+      else if (!isOutdated(change, list.get(id))) list.set(id, change.row)
     }
     runCallback(() => onChange(list))
   }
 
+  const rememberForLoad = (id: string, change: Change<Row>): void => {
+    const earlier = changes.get(id)
+    if (isOutdated(change, earlier?.row)) return
+    changes.set(id, {row: change.row, wasDeleted: earlier?.wasDeleted || change.wasDeleted})
+  }
+
   const receive = (message: Message): void => {
     if (isReplaying) return
-    if (!hasKey(message.value as Row, key)) return message.value === null ? invalidate() : invalidateWithWarning()
-    if (loading) changes.set(keyOf(message.value as Row), message)
-    if (rows) apply(rows, [message])
+    const {type, value} = message as Message<Row>
+    if (!hasKey(value, key)) return value === null ? invalidate() : invalidateWithWarning()
+
+    const id = keyOf(value)
+    const wasDeleted = type === 'deleted'
+    const change = {row: wasDeleted ? undefined : value, wasDeleted}
+    if (loading) rememberForLoad(id, change)
+    if (rows) apply(rows, [[id, change]])
   }
 
   const cancelLoad = (): void => {
@@ -129,7 +159,7 @@ export function watchRows<Row>(
       if (loading !== attempt) return
       rows = new Map([...loaded].map((row) => [keyOf(row), row]))
       finishLoad(0)
-      apply(rows, changes.values())
+      apply(rows, changes)
     } catch (error) {
       if (loading !== attempt) return
       finishLoad(failures + 1)

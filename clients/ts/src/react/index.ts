@@ -298,11 +298,11 @@ const NO_ROWS: readonly never[] = []
  * A list that stays in sync with rows of your database, as with `watchRows`. The hook discards its data and subscribes
  * again when the `topic` argument changes. A new `load` function causes no load until you call `reload`.
  */
-export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
+export function useRows<Row>(topic: string, {load, key, version, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
   const client = useClient()
   const latestLoad = useLatest(load)
   const [{rows, loadError, error}, store] = useStore(client, topic, '', () =>
-    createRowStore(client, topic, {load: (signal) => latestLoad.current(signal), key}),
+    createRowStore(client, topic, {load: (signal) => latestLoad.current(signal), key, version}),
   )
 
   // The load waits for a render, so that it sees the state that was set together with the call of `reload`.

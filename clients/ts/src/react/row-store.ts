@@ -31,7 +31,7 @@ export function createRowStore<Row>(client: Client, topic: string, source: RowSo
 
   const listeners = createListeners(() => {
     list = watchRows(client, topic, {
-      key: source.key,
+      ...source,
       async load(signal) {
         const rows = await source.load(signal)
         if (view.loadError && !signal.aborted) change({...view, loadError: undefined})
