@@ -104,10 +104,11 @@ test.skipIf(noBrowser).for([false, true])(
 
     await backend.publish('chat', 'lost')
     await backend.publish('orders', {id: 'spam'}, {type: 'deleted'})
+    await backend.publish('stock:0', 3)
     await backend.publish('stock:1', 5)
     await backend.publish('stock:2', 7)
     backend.subscribe('room', () => {})
-    await shows({recent: 'earlier,saved,lost', fromNow: 'saved,lost', latest: '0,5,7', rows: 'a', members: 'ada'})
+    await shows({recent: 'earlier,saved,lost', fromNow: 'saved,lost', latest: '3,5,7', rows: 'a', members: 'ada'})
 
     network.goOffline()
     backend.close()

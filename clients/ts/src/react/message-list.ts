@@ -12,7 +12,7 @@ export interface MessageList {
   add(message: Message): void
   /** A topic was deleted. */
   delete(topic: string): void
-  /** Removes all messages, but no initial values. A list that keeps no messages doesn't have this method. */
+  /** Goes back to the initial values, if any. A list that keeps no messages doesn't have this method. */
   clear?(): void
   /** Immutable, and the same until something changes. */
   list(): readonly Row[]
@@ -51,6 +51,8 @@ export function createRecentList(keep: number, onDrop?: () => void): MessageList
  */
 export function createLatestPerTopicList(initial: Iterable<Row>, version?: VersionOf): MessageList {
   const rows = new Map<string, Row>()
+  /** What `clear` goes back to. These rows have no cursor, since a restore would invalidate it. */
+  const initialRows = new Map<string, Row>()
   const changed = new Set<string>()
   let sorted: readonly Row[] = []
 
@@ -68,15 +70,23 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
       ? version(next.value as never) < version(shown.value as never)
       : shown.id !== undefined && !isAfter(next.id, shown.id)
 
-  for (const row of initial) set(row)
+  for (const row of initial) {
+    set(row)
+    initialRows.set(row.topic, {topic: row.topic, value: row.value})
+  }
+
   return {
     add(message) {
       const shown = rows.get(message.topic)
       if (!shown || !isOutdated(message, shown)) set(message)
     },
-    delete: remove,
+    delete(topic) {
+      remove(topic)
+      initialRows.delete(topic)
+    },
     clear() {
-      for (const row of rows.values()) if (row.id) remove(row.topic)
+      for (const topic of rows.keys()) remove(topic)
+      for (const row of initialRows.values()) set(row)
     },
     list() {
       if (!changed.size) return sorted
