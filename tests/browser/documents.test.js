@@ -17,7 +17,7 @@ const STEPS = {
 
 assert.deepEqual(GUIDE.unusedBlocks(), [])
 
-/** Follows the guide, perhaps with another `permissions.mjs`, and returns the URL of its site. */
+/** Follows the guide, perhaps with another `permissions.mjs`, and returns the URLs of its node and its site. */
 async function startGuide(t, permissions) {
   const ports = {7375: await freePorts(), 8000: await freePorts()}
   const [node, site] = [7375, 8000].map((port) => `http://127.0.0.1:${ports[port]}`)
@@ -30,11 +30,12 @@ async function startGuide(t, permissions) {
   if (permissions) writeFileSync(join(shell.dir, 'permissions.mjs'), permissions)
   await shell.run(`${STEPS.start.trim()} & BROKER=$!`)
   for (const url of [`${node}/readyz`, site]) await until(url, async () => (await fetch(url).catch(() => undefined))?.ok)
-  return site
+  return {node, site}
 }
 
 test("the guide's page publishes as a writer, is rejected as a reader, and can't open another's document", {skip}, async (t) => {
-  const page = await browse(t, await startGuide(t))
+  const {site} = await startGuide(t)
+  const page = await browse(t, site)
   const shows = (text) => page.locator('main').getByText(text, {exact: true}).waitFor()
 
   await page.getByRole('button').click()
@@ -50,8 +51,21 @@ test("the guide's page publishes as a writer, is rejected as a reader, and can't
   await shows('(forbidden)')
 })
 
+test("a writer can't end a document's topic", async (t) => {
+  const {node, site} = await startGuide(t)
+  const granted = await fetch(`${site}/token`, {method: 'POST', body: JSON.stringify({publish: ['doc:1']})})
+  const headers = {Authorization: `Bearer ${await granted.text()}`, 'Content-Type': 'application/json'}
+
+  const statuses = []
+  for (const end of [true, false, true, false]) {
+    const response = await fetch(`${node}/topics/doc:1`, {method: 'POST', headers, body: JSON.stringify({value: 'Hello', end})})
+    statuses.push(response.status)
+  }
+  assert.deepEqual(statuses, [403, 201, 403, 201])
+})
+
 test("the guide's backend grants only a limited number of documents, even if the application allows every id", async (t) => {
-  const site = await startGuide(t, 'export const canRead = () => true, canWrite = canRead')
+  const {site} = await startGuide(t, 'export const canRead = () => true, canWrite = canRead')
   const ask = async (names) => {
     const response = await fetch(`${site}/token`, {method: 'POST', body: JSON.stringify({subscribe: names, publish: names, admin: true})})
     const token = await response.text()
