@@ -118,7 +118,7 @@ const ELSEWHERE = [
   ...['nginx', 'js'].map((language) => ['docs/sessions.md', 'A permission check for each URL', language, 'tests/guides']),
   ['docs/server.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
   ['docs/testing.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
-  ['docs/testing.md', 'TypeScript', 'js', 'needs Jest, which no suite installs'],
+  ['docs/testing.md', 'TypeScript', 'js', 'clients/ts/tests/server-guide.test.ts, but without Jest, which no suite installs'],
   ['docs/testing.md', undefined, 'python', 'clients/python/tests/test_testing.py'],
   ['docs/rights.md', undefined, 'sh', 'rights.test.js'],
   ['docs/documents.md', undefined, 'sh', 'documents.test.js'],

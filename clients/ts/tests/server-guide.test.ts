@@ -1,7 +1,9 @@
 import {execFileSync, spawn, type ChildProcess} from 'node:child_process'
 import {once} from 'node:events'
-import {mkdirSync, readFileSync, symlinkSync} from 'node:fs'
+import {mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs'
+import {createRequire} from 'node:module'
 import {dirname, join} from 'node:path'
+import {compileFunction} from 'node:vm'
 
 import {createTRPCUntypedClient, httpSubscriptionLink} from '@trpc/client'
 import {transformSync} from 'esbuild'
@@ -89,6 +91,26 @@ test('the examples compile and run', async () => {
   expect(run('calls.js')).toBe('[] false\n')
   expect(run('late.js')).toBe('CONFLICT\n')
   expect(run('test.js')).toContain('pass 1')
+
+  // The process also exits if the test ends while its publish is being retried.
+  const example = readFileSync(join(cwd, 'test.js'), 'utf8')
+  const unfinished = example.replace(/backend\.publish.*?\}\);/s, 'await stop(); $& return;')
+  expect(unfinished).not.toBe(example)
+  writeFileSync(join(cwd, 'unfinished.js'), unfinished)
+  expect(run('unfinished.js')).toContain('pass 1')
+})
+
+test('the transformer for Jest turns every module into a valid script', () => {
+  const page = readFileSync(`${root}/../../docs/testing.md`, 'utf8')
+  const [block = ''] = /\/\/ transform-repl\.cjs[^`]*/.exec(page) ?? []
+  const transformer = {} as {process(source: string): {code: string}}
+  compileFunction(block, ['exports', 'require'])(transformer, createRequire(import.meta.url))
+
+  const files = readdirSync(join(root, 'dist'), {recursive: true, encoding: 'utf8'})
+  for (const file of files.filter((name) => name.endsWith('.js'))) {
+    const {code} = transformer.process(readFileSync(join(root, 'dist', file), 'utf8'))
+    expect(() => compileFunction(code), file).not.toThrow()
+  }
 })
 
 const HOSTS = [
