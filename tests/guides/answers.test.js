@@ -2,10 +2,12 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import {isDeepStrictEqual} from 'node:util'
 
+import {Balancer} from '../browser/support/balancer.js'
 import {startCluster} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
+import {badGateway, injectFaults, networkError, truncation} from './support/faults.js'
 import {LINK_CLIENT, PYTHON_CLIENT} from './support/packages.js'
 import {Provider} from './support/provider.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
@@ -26,6 +28,12 @@ const LONG_ANSWER_WORDS = 1100
 
 test('every block of the guide to answers is run', () => assert.deepEqual(GUIDE.unusedBlocks(), []))
 
+test('every block that defines resumingFetch has the code that is tested here', () => {
+  const {page} = Document.of('docs/frameworks/nextjs.md').codeBlocks('Write the page', 'sh', 'page')
+  const [, code] = /resuming-fetch\.js <<'END'\n(.*?)^END$/ms.exec(page)
+  assert.ok(CHAT.page.includes(code.replace('export ', '')))
+})
+
 test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t) => {
   const {workspace, nodes, provider, run} = await setUp(t)
   await run(CHAT.install + LINK_CLIENT + CHAT.server + CHAT.page).waitForSuccess()
@@ -35,7 +43,9 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     return terminal
   }
   const server = await serve()
-  const page = await browse(t, workspace.pageUrl)
+  const network = await Balancer.start(t, [new URL(workspace.pageUrl)])
+  const page = await browse(t, network.url)
+  await page.clock.install()
 
   const shows = async (text, status) => {
     const look = () => page.locator('.assistant, [role=status]').allTextContents()
@@ -71,8 +81,54 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     await killed.run()
   })
 
-  await t.test('stops the model, and says so also after a reload', async () => {
+  await t.test('keeps its text and continues after a lost network, a 502 and a truncated response', async () => {
     const answer = await ask()
+    const {calls} = provider
+    const shown = await page.locator('.assistant').evaluateHandle((paragraph) => {
+      const texts = [paragraph.textContent]
+      const record = () => texts.push(document.querySelector('.assistant')?.textContent ?? '')
+      new MutationObserver(record).observe(document.body, {subtree: true, childList: true, characterData: true})
+      return texts
+    })
+
+    const failedRetry = page.waitForEvent('requestfailed', (request) => request.method() === 'GET')
+    network.goOffline()
+    await failedRetry
+    answer.say(60)
+    answer.finish()
+    await injectFaults(page, '**/answers/*', (route) => {
+      network.goOnline()
+      return truncation(route)
+    }, badGateway)
+    await shows(answer.text, 'ready')
+
+    const texts = await shown.jsonValue()
+    assert.ok(texts.slice(1).every((text, n) => text.startsWith(texts[n])), 'the text only grows')
+    assert.equal(provider.calls, calls)
+  })
+
+  await t.test('replaces a silent connection', async () => {
+    const answer = await ask()
+    const reconnect = page.waitForRequest('**/answers/*')
+    await page.clock.fastForward(15_000)
+    await reconnect
+    answer.say(5)
+    answer.finish()
+    await shows(answer.text, 'ready')
+  })
+
+  await t.test('reports an error when its route rejects a reconnect', async () => {
+    const answer = await ask()
+    await injectFaults(page, '**/answers/*', (route) => route.fulfill({status: 403}))
+    network.goOffline()
+    network.goOnline()
+    await shows(answer.text, 'error')
+    answer.finish()
+  })
+
+  await t.test('stops the model despite a network error, and says so also after a reload', async () => {
+    const answer = await ask()
+    await injectFaults(page, '**/stop', networkError)
     const stopped = `${answer.text}(stopped)`
     await page.getByRole('button', {name: 'Stop'}).click()
     await shows(stopped, 'ready')
@@ -103,28 +159,32 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     assert.deepEqual(await page.locator('.user').allTextContents(), ['Tell another'])
   })
 
-  await t.test('shows one answer if a question is sent twice, and stops the other model', async () => {
+  await t.test('repeats a question that was lost, and calls the model once if a question arrives twice', async () => {
+    await injectFaults(page, '**/answers/*', networkError)
     const answer = await ask()
-    await page.evaluate(async () => {
-      await fetch(`/answers/${sessionStorage.answer}`, {method: 'POST', body: `{"messages": ${sessionStorage.chat}}`})
+    const {calls} = provider
+    const repeatQuestion = () => page.evaluate(async () => {
+      const response = await fetch(`/answers/${sessionStorage.answer}`, {method: 'POST', body: `{"messages": ${sessionStorage.chat}}`})
+      return response.status
     })
-    const other = await provider.nextAnswer()
-    other.say(1, 'other')
-    await until('the abort of the model', () => other.isClosed)
+
+    assert.equal(await repeatQuestion(), 200)
     answer.say(5)
     answer.finish()
     await shows(answer.text, 'ready')
+    assert.equal(await repeatQuestion(), 200)
+    assert.equal(provider.calls, calls)
   })
 
   await t.test('reports an error when the writer has died, also after a reload', async () => {
     const answer = await ask()
     await server.close()
-    await shows(answer.text, 'error')
     await serve()
-    await page.reload()
     await shows(answer.text, 'streaming')
     const id = await page.evaluate(() => sessionStorage.answer)
     await run(`repl topic set answers:${id} --end-after 1s`).waitForSuccess()
+    await shows(answer.text, 'error')
+    await page.reload()
     await shows(answer.text, 'error')
   })
 })

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {untilEqual} from '../browser/support/until.js'
+import {badGateway, injectFaults, truncation} from './support/faults.js'
 import {testInOwnNetwork} from './support/network.js'
 import {withCopiedPackages} from './support/packages.js'
 import {Provider} from './support/provider.js'
@@ -124,6 +125,10 @@ async function checkAnswer(page, provider) {
   answer.say(5)
   await waitForAnswer()
   answer.finish()
+
+  await injectFaults(page, '**/stream', truncation, badGateway)
+  await page.reload()
+  await waitForAnswer()
 }
 
 async function submit(page, name, fields = {}) {

@@ -55,6 +55,7 @@ export class Provider {
   /** Commands that point the SDKs at this server. */
   exports = ''
   url = ''
+  calls = 0
   /** @type {Answer[]} */
   #asked = []
 
@@ -62,6 +63,7 @@ export class Provider {
   static async start(t) {
     const provider = new Provider()
     const server = createServer((request, response) => {
+      provider.calls++
       request.resume().on('end', () => provider.#asked.push(new Answer(response, FORMATS[request.url.split('?')[0]])))
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
