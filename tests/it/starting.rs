@@ -7,7 +7,7 @@ use std::slice;
 use serde_json::json;
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, FsyncFaults, Node, ReservedAddress, wait_until};
+use crate::cluster::{Cluster, FsyncFaults, Node, ReservedAddress, slow_link_to, wait_until};
 use crate::ext4::Ext4;
 use crate::full_disk::fill;
 use crate::storage::{finding, save_backup, wait_for_finding};
@@ -71,6 +71,26 @@ async fn empty_nodes_wait_for_a_restored_node_that_is_starting() {
     for node in empty {
         assert_eq!(cluster.nodes[node].wait_until_serving().await.cluster, restored.cluster);
     }
+}
+
+#[tokio::test]
+async fn the_former_members_of_a_recovered_cluster_do_not_confirm_each_other_or_themselves() {
+    let mut cluster = Cluster::of(3).await;
+    let mut seeds: Vec<String> = cluster.nodes.iter().map(|node| node.startup_info().peer.clone()).collect();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let (code, text) = cluster.nodes[0].run(&["recover", "--force-new-cluster"]).await;
+    assert_eq!(code, Some(0), "{text}");
+    cluster.nodes[0].start().await;
+
+    // The second node doesn't ask the recovered one, so it is still starting when the third one asks it.
+    cluster.nodes[1].join_via(&seeds[2..]);
+    let _fsync = begin_slow_start(&mut cluster, 1).await;
+
+    let own_alias = slow_link_to(seeds[2].clone()).await;
+    seeds.push(own_alias);
+    cluster.nodes[2].join_via(&seeds);
+    let (_, log) = cluster.nodes[2].start_expecting_exit().await;
+    assert!(log.contains("but --join leads to cluster"), "{log}");
 }
 
 #[tokio::test]

@@ -30,8 +30,11 @@ pub(super) struct DiscoveryResponses {
 
 impl Bootstrap {
     /// Detects that the seed nodes belong to a cluster other than `own`, and returns a seed's address and its cluster
-    /// id. Returns `None` if any seed belongs to `own`, or if none is running. A starting seed of another cluster is
-    /// ignored: it makes the same check, so both nodes would refuse to start.
+    /// id. Returns `None` if a running seed belongs to `own`, or if none is running.
+    ///
+    /// A starting seed is ignored, since it may have yet to make the same check. Otherwise the former members of a
+    /// recovered cluster would confirm each other, or themselves at a second address. Nodes of two clusters that start
+    /// together would both refuse to start.
     pub(in crate::node) async fn find_other_cluster_among_seeds(
         &self,
         seeds: &[Seed],
@@ -47,7 +50,7 @@ impl Bootstrap {
         let mut other = None;
         while let Some((response, address)) = responses.next().await {
             match response.ok() {
-                Some(Discovered::Member { cluster, .. }) if cluster == *own.as_bytes() => return None,
+                Some(Discovered::Member { cluster, starting: None }) if cluster == *own.as_bytes() => return None,
                 Some(Discovered::Member { cluster, starting: None }) => {
                     other = Some((address, Uuid::from_bytes(cluster)));
                 }
