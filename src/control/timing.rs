@@ -19,7 +19,7 @@ pub(super) const SUSPECT_AFTER: Duration = POLL_TIMEOUT.saturating_add(TICK_INTE
 pub(crate) const DOWN_AFTER: Duration = POLL_TIMEOUT.saturating_add(POLL_INTERVAL);
 
 /// If two ticks are further apart than this, the node was paused.
-pub(super) const PAUSED_AFTER: Duration = POLL_INTERVAL;
+pub(crate) const PAUSED_AFTER: Duration = POLL_INTERVAL;
 
 /// How long a client may take to return if its connection was closed: the longest backoff of our clients.
 pub(crate) const RETURN_SHORT: Duration = Duration::from_secs(15);

@@ -15,6 +15,7 @@
 //! before they can be back. The limits on the number of connections are not here, but in the HTTP listener.
 
 mod queue;
+mod service_rate;
 #[cfg(test)]
 mod tests;
 

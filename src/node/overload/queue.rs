@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
+use super::service_rate::ServiceRate;
 use crate::platform::thread_cpu_time;
 
 /// The weight of a new measurement in the moving average of the CPU time per admitted client.
@@ -51,9 +52,8 @@ struct State {
     waiters: BTreeMap<u64, Waiter>,
     arrival_count: u64,
     waiting_bytes: usize,
-    /// When the queue was last empty.
-    busy_since: Instant,
-    admitted_while_busy: u32,
+    /// The measurement restarts when a client finds the queue empty.
+    service_rate: ServiceRate,
 }
 
 #[derive(Debug)]
@@ -76,8 +76,7 @@ impl AdmissionQueue {
             waiters: BTreeMap::new(),
             arrival_count: 0,
             waiting_bytes: 0,
-            busy_since: Instant::now(),
-            admitted_while_busy: 0,
+            service_rate: ServiceRate::starting_at(Instant::now()),
         };
         Self {
             cpu_budget_capacity,
@@ -123,6 +122,7 @@ impl AdmissionQueue {
         let mut admitted = Vec::new();
 
         let mut state = self.state.lock();
+        state.service_rate.record_round(Instant::now());
         state.budget_cpu_seconds = (state.budget_cpu_seconds + added).min(added.max(self.cpu_budget_capacity));
         while state.budget_cpu_seconds > 0.0
             && let Some(waiter) = state.pop()
@@ -154,7 +154,7 @@ impl AdmissionQueue {
 
     /// The average time between two admissions since the queue was last empty.
     pub(super) fn admission_interval(&self) -> Option<Duration> {
-        self.state.lock().admission_interval()
+        self.state.lock().service_rate.admission_interval()
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -188,8 +188,7 @@ impl State {
             return None;
         }
         if self.waiters.is_empty() {
-            self.busy_since = waiter.arrived_at;
-            self.admitted_while_busy = 0;
+            self.service_rate = ServiceRate::starting_at(waiter.arrived_at);
         }
 
         self.arrival_count += 1;
@@ -201,12 +200,12 @@ impl State {
     /// Removes the waiter that is to be admitted next.
     fn pop(&mut self) -> Option<Waiter> {
         let waiter_count = u32::try_from(self.waiters.len()).unwrap_or(u32::MAX);
-        let drain_time = self.admission_interval().unwrap_or_default().saturating_mul(waiter_count);
+        let drain_time = self.service_rate.admission_interval().unwrap_or_default().saturating_mul(waiter_count);
 
         let mut numbers = self.waiters.keys().copied();
         let arrival_number = if drain_time > FIFO_DRAIN_TIME_MAX { numbers.next_back() } else { numbers.next() }?;
 
-        self.admitted_while_busy = self.admitted_while_busy.wrapping_add(1);
+        self.service_rate.record_admission();
         self.remove(arrival_number)
     }
 
@@ -214,10 +213,6 @@ impl State {
         let waiter = self.waiters.remove(&arrival_number)?;
         self.waiting_bytes -= waiter.bytes;
         Some(waiter)
-    }
-
-    fn admission_interval(&self) -> Option<Duration> {
-        self.busy_since.elapsed().checked_div(self.admitted_while_busy)
     }
 }
 

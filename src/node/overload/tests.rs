@@ -224,6 +224,27 @@ async fn shed_streams_are_told_to_return_as_fast_as_streams_were_opened() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_rounds_count_as_service_time_but_pauses_do_not() {
+    for (rounds_ms, interval_ms) in [([2, 2, 2, 2], 2), ([2, 6_000, 2, 3_000], 2), ([2_000; 4], 1_500)] {
+        let overload = without_budget();
+        let mut clients: Vec<_> = (0..10).map(|_| Box::pin(overload.admit_stream(1))).collect();
+        assert!(clients.iter_mut().all(|client| client.as_mut().now_or_never().is_none()));
+
+        // Each round admits one client.
+        let mut refill = SECOND;
+        for round_ms in rounds_ms {
+            advance(round_ms * MS).await;
+            overload.streams.refill(refill);
+            refill = Duration::from_secs_f64(overload.streams.cpu_seconds_per_client());
+        }
+
+        // After a pause, the clients time out before the next round.
+        advance(6 * SECOND).await;
+        assert_eq!(overload.streams.admission_interval(), Some(interval_ms * MS), "{rounds_ms:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_report_has_the_wait_of_the_oldest_pending_user() {
     let overload = Overload::new(2);
     let mut pending = Vec::new();
