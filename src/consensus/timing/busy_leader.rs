@@ -8,6 +8,9 @@
 //! A busy node replies late, whereas a dead one never replies. While the majority replies late, the leader therefore
 //! [slows its clock](super::runtime), but sends heartbeats as often as before. The followers' timeouts don't change, so
 //! a dead leader is replaced as quickly as in an idle cluster.
+//!
+//! The slowdown ends if the lease expires nevertheless. It would otherwise also extend the silence that follows, in which
+//! the leader can't notice that its majority is back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::runtime;
 use crate::consensus::Consensus;
@@ -64,8 +67,11 @@ impl Consensus {
             }
 
             let _slowed = runtime::slow_down_for_load(BUSY_TIMEOUT_FACTOR);
-            let calm =
-                async { while timeout(BUSY_COOLDOWN, self.wait_until_majority_is_late(&replies)).await.is_ok() {} };
+            let no_longer_busy = wait_until_calm_or_lease_expired(
+                self.inner.timing.election_max,
+                || self.wait_until_majority_is_late(&replies),
+                || self.has_lease(),
+            );
             let send_heartbeats = async {
                 while self.inner.raft.trigger().heartbeat().await.is_ok() {
                     sleep(replies.heartbeat_interval()).await;
@@ -73,10 +79,15 @@ impl Consensus {
             };
             tokio::select! {
                 _ = self.leadership_changed(&leadership) => {}
-                () = calm => {}
+                () = no_longer_busy => {}
                 () = send_heartbeats => {}
             }
         }
+    }
+
+    fn has_lease(&self) -> bool {
+        let acknowledged = self.inner.raft.metrics().borrow_watched().last_quorum_acked;
+        acknowledged.is_some_and(|sent| sent.into_inner().elapsed() < self.inner.timing.election_max)
     }
 
     /// Waits for a late reply at a time when no majority has replied in time. One slow follower among fast ones doesn't
@@ -91,6 +102,49 @@ impl Consensus {
             if age.is_none_or(|age| age > replies.heartbeat_interval() * 3 / 2) {
                 return;
             }
+        }
+    }
+}
+
+/// Waits until no reply has been late for [`BUSY_COOLDOWN`], or the lease has expired. The lease is checked only after
+/// `check_interval` without a late reply, since such a reply may be about to renew it.
+async fn wait_until_calm_or_lease_expired<F: Future<Output = ()>>(
+    check_interval: Duration,
+    next_late_reply: impl Fn() -> F,
+    has_lease: impl Fn() -> bool,
+) {
+    let mut last_late_reply = Instant::now();
+    loop {
+        if timeout(check_interval, next_late_reply()).await.is_ok() {
+            last_late_reply = Instant::now();
+        } else if !has_lease() || last_late_reply.elapsed() >= BUSY_COOLDOWN {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn the_slowdown_ends_after_the_cooldown_or_with_the_lease_but_not_while_replies_are_late() {
+        for (late_until, lease_until, expected_end) in [(0, 60, 10), (20, 60, 30), (0, 2, 2), (5, 0, 6)] {
+            let began = Instant::now();
+            let seconds = || began.elapsed().as_secs();
+            let next_late_reply = || async {
+                if seconds() >= late_until {
+                    pending::<()>().await;
+                }
+                sleep(SECOND / 2).await;
+            };
+
+            wait_until_calm_or_lease_expired(SECOND, next_late_reply, || seconds() < lease_until).await;
+            assert_eq!(seconds(), expected_end);
         }
     }
 }
