@@ -48,8 +48,19 @@ pub(super) struct AdaptiveLimit {
     signs: u32,
     decreased_at: Instant,
     last_latency: Duration,
-    /// The latency of the fastest call in the previous period and in the current one.
-    fastest: [Duration; 2],
+    /// How many calls in a row have failed, or had a noticeable queueing delay.
+    delayed_calls: u32,
+    /// The baseline for calls that identify a user. Other responses may be much faster.
+    fastest_identification: Baseline,
+    /// The baseline for all other calls.
+    fastest_response: Baseline,
+}
+
+/// The latency of the fastest recent call.
+#[derive(Debug)]
+struct Baseline {
+    previous_period: Duration,
+    current_period: Duration,
     period_ends: Instant,
 }
 
@@ -61,8 +72,9 @@ impl AdaptiveLimit {
             signs: 0,
             decreased_at: now,
             last_latency: Duration::ZERO,
-            fastest: [Duration::MAX; 2],
-            period_ends: now,
+            delayed_calls: 0,
+            fastest_identification: Baseline::new(now),
+            fastest_response: Baseline::new(now),
         }
     }
 
@@ -75,15 +87,22 @@ impl AdaptiveLimit {
         self.calls < CALLS_INITIAL && self.last_latency >= RESPONSE_TIMEOUT
     }
 
+    /// Whether the last calls have met a queue, even one that is too short to lower the limit.
+    pub(super) fn is_queueing(&self) -> bool {
+        self.delayed_calls >= SIGNS_MAX
+    }
+
     /// Adjusts the limit at the end of a call. `demand` is the number of running and queued calls.
     pub(super) fn record(&mut self, started: Instant, now: Instant, outcome: Outcome, demand: usize) {
         let latency = now - started;
         self.last_latency = latency;
-        if outcome == Outcome::Identified {
-            self.update_baseline(latency, now);
-        }
-        let [previous, current] = self.fastest;
-        let delay = latency.saturating_sub(previous.min(current));
+        let baseline = self.update_baselines(outcome, latency, now);
+        let delay = latency.saturating_sub(baseline);
+
+        // The latency of a slow application varies by more than a fixed margin, even without a queue.
+        let is_delayed = outcome == Outcome::Failed || delay > DELAY_NEGLIGIBLE.max(baseline / 2);
+        self.delayed_calls = if is_delayed { self.delayed_calls.saturating_add(1) } else { 0 };
+
         if outcome != Outcome::Failed && delay <= DELAY_MAX {
             (self.timely, self.signs) = (self.timely + 1, 0);
             if delay <= DELAY_NEGLIGIBLE || self.timely >= self.calls {
@@ -100,12 +119,36 @@ impl AdaptiveLimit {
         self.calls = self.calls.clamp(CALLS_MIN, (2 * demand).clamp(CALLS_INITIAL, CALLS_MAX));
     }
 
-    fn update_baseline(&mut self, latency: Duration, now: Instant) {
-        let [previous, current] = self.fastest;
+    /// Records a call's latency, and returns the baseline to compare it with.
+    fn update_baselines(&mut self, outcome: Outcome, latency: Duration, now: Instant) -> Duration {
+        if outcome != Outcome::Failed {
+            self.fastest_response.record(latency, now);
+        }
+        if outcome != Outcome::Identified {
+            return self.fastest_response.get();
+        }
+
+        self.fastest_identification.record(latency, now);
+        self.fastest_identification.get()
+    }
+}
+
+impl Baseline {
+    fn new(now: Instant) -> Self {
+        Self { previous_period: Duration::MAX, current_period: Duration::MAX, period_ends: now }
+    }
+
+    fn get(&self) -> Duration {
+        self.previous_period.min(self.current_period)
+    }
+
+    fn record(&mut self, latency: Duration, now: Instant) {
         if now < self.period_ends {
-            self.fastest = [previous, current.min(latency)];
+            self.current_period = self.current_period.min(latency);
         } else {
-            (self.fastest, self.period_ends) = ([current, latency], now + BASELINE_PERIOD);
+            self.previous_period = self.current_period;
+            self.current_period = latency;
+            self.period_ends = now + BASELINE_PERIOD;
         }
     }
 }
@@ -157,6 +200,19 @@ mod tests {
     fn an_application_that_is_slow_without_a_queue_gets_the_most_calls() {
         let (rate, _) = storm(3, 1_000, 2_000);
         assert!(rate > 3 * CALLS_MAX / 2 * 9 / 10, "{rate}");
+    }
+
+    #[test]
+    fn a_queue_of_guests_lowers_the_limit_but_users_may_be_slower_than_guests() {
+        for (slow_outcome, expected) in [(Outcome::Answered, CALLS_INITIAL / 2), (Outcome::Identified, CALLS_INITIAL)] {
+            let now = Instant::now();
+            let mut limit = AdaptiveLimit::new(now);
+            limit.record(now, now, Outcome::Answered, 1);
+            for _ in 0..SIGNS_MAX {
+                limit.record(now, now + 2 * DELAY_MAX, slow_outcome, 1);
+            }
+            assert_eq!(limit.get(), expected);
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
 mod concurrency;
+mod deferred;
 mod lookup;
 mod permits;
 mod polls;
@@ -31,6 +32,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use self::concurrency::Outcome;
+use self::deferred::DeferredChecks;
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;
@@ -107,6 +109,7 @@ pub struct ForwardAuth {
     verifier: Arc<TokenVerifier>,
     client: OnceCell<Client>,
     permits: Permits,
+    deferred_checks: DeferredChecks,
     cache: Cache<Cached>,
     poll_results: PollResults,
     state: Mutex<State>,
@@ -163,8 +166,6 @@ struct State {
     outage: Option<(Instant, String)>,
     /// The last response that couldn't be used. It may concern only some users, so others who sign in don't clear it.
     invalid: Option<(Instant, String)>,
-    /// The start of the first call since the last usable response.
-    unanswered_since: Option<Instant>,
 }
 
 /// Why calls have failed lately.
@@ -189,6 +190,7 @@ impl ForwardAuth {
             verifier,
             client: OnceCell::new(),
             permits: Permits::new(),
+            deferred_checks: DeferredChecks::new(),
             cache: Cache::default(),
             poll_results: PollResults::default(),
             state: Mutex::default(),
@@ -261,9 +263,10 @@ impl ForwardAuth {
         self.wait_for(session, &lookup, own_attempt).await
     }
 
-    /// How long the application has been called without a usable response.
-    pub(crate) fn silence(&self) -> Duration {
-        self.lock().unanswered_since.map_or(Duration::ZERO, |since| since.elapsed())
+    /// Waits until a stream whose session check was skipped may [reconnect for it](deferred). Clients that have no stream
+    /// go first.
+    pub(crate) async fn wait_for_spare_call(&self, are_clients_waiting: impl Fn() -> bool) {
+        self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.allows_deferred_call()).await;
     }
 
     pub(crate) fn errors(&self) -> Errors {
@@ -304,7 +307,6 @@ impl ForwardAuth {
         let result = match self.permits.acquire_or_shed(will_retry).await {
             Some(permit) => {
                 lookup.start();
-                self.lock().unanswered_since.get_or_insert_with(Instant::now);
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
                 if let Some(permit) = permit {
                     permit.record(outcome(&result), self.lock().pending.len());
@@ -324,7 +326,6 @@ impl ForwardAuth {
         match &result {
             Ok(response) => {
                 self.store(key, response);
-                state.unanswered_since = None;
                 // Calls may still fail for signed-in users, even if they succeed for guests.
                 state.outage.take_if(|_| response.user.is_some() && !lookup.is_overdue());
             }

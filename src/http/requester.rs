@@ -91,7 +91,7 @@ impl Requester {
             allowed: self.subscribe_permissions(),
             address,
             cpu_account: self.cpu_account(),
-            skipped_session_check: self.skipped_session_check,
+            skipped_session_check: self.skipped_session_check.clone(),
         }
     }
 

@@ -5,7 +5,7 @@
 //! checks permissions before any write that isn't idempotent.
 //!
 //! If a session can't be checked, a stream of public topics is served anonymously. If the node
-//! [skipped the check](SkippedSessionCheck), it later asks the stream to reconnect.
+//! [skipped the check](SkippedSessionCheck), it asks the stream to reconnect once the application has a call to spare.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,6 +28,7 @@ use super::query::Parameters;
 use super::refusal::{RefusalAttribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
+use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
@@ -43,9 +44,8 @@ struct SessionContext {
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
     /// stale, so a denial triggers a fresh check.
     cached_identity: OnceLock<(Session, Arc<Credential>)>,
-    /// The delay before the session should be checked again. It is set if the forward-auth call was skipped because of
-    /// overload.
-    auth_retry_delay: OnceLock<Duration>,
+    /// Set if the forward-auth call for a stream was skipped because of overload.
+    skipped_check: OnceLock<SkippedSessionCheck>,
 }
 
 /// A request extension for a denied request that is retried after a fresh forward-auth check. It holds the user, or
@@ -66,7 +66,7 @@ pub(super) async fn route(
         body: body.clone(),
         cookies: Mutex::default(),
         cached_identity: OnceLock::new(),
-        auth_retry_delay: OnceLock::new(),
+        skipped_check: OnceLock::new(),
     });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
@@ -78,6 +78,11 @@ pub(super) async fn route(
             Ok(None) => {}
             Err(problem) => response = problem.into_response(),
         }
+    }
+
+    // A stream that is served anonymously is not shed: it must delay neither retries nor presence leaves.
+    if context.skipped_check.get().is_some() && response.extensions().get::<RetryLater>().is_some() {
+        app.node.overload().record_shed_stream();
     }
 
     for cookie in context.cookies.lock().drain(..) {
@@ -148,25 +153,30 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
             context.body.record();
         }
+        if kind.is_stream() && matches!(user, Err(Unavailable::Overloaded)) {
+            context.skipped_check.get_or_init(|| defer_check(app, forward_auth));
+        }
     }
 
     user.map_err(|unavailable| {
         let mut wait = Duration::ZERO;
         match (overload, unavailable) {
-            (Some(overload), Unavailable::Overloaded) => wait = overload.shed_stream(),
+            (Some(overload), Unavailable::Overloaded) => wait = overload.retry_delay(),
             (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
             (None, _) | (_, Unavailable::Failed) => {}
-        }
-        if let (Some(context), Unavailable::Overloaded) = (context, unavailable) {
-            // A stream whose session couldn't be checked may be served anonymously, and must later reconnect for
-            // another check. That delay grows with the time for which the application hasn't responded.
-            let backoff =
-                forward_auth.silence().clamp(SkippedSessionCheck::BACKOFF_MIN, SkippedSessionCheck::BACKOFF_MAX);
-            context.auth_retry_delay.get_or_init(|| wait + backoff);
         }
 
         let detail = "The application can't check your session now. Try again in a moment.";
         Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
+    })
+}
+
+/// Queues the skipped session check of a stream.
+fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>) -> SkippedSessionCheck {
+    let node = app.node.clone();
+    let forward_auth = Arc::clone(forward_auth);
+    SkippedSessionCheck::due_after(async move {
+        forward_auth.wait_for_spare_call(|| node.overload().is_overloaded()).await;
     })
 }
 
@@ -182,13 +192,13 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
     Some(format!("{} {selection:?}", token.series))
 }
 
-/// Returns the skipped session check, if that is why the caller is treated as anonymous.
+/// Returns the skipped session check, if that is why the caller is treated as anonymous. A raw stream gets none, since it
+/// can't be asked to reconnect.
 pub(super) fn skipped_session_check(caller: &Caller, parts: &Parts) -> Option<SkippedSessionCheck> {
-    if !matches!(caller, Caller::UnusableCookies(..)) {
+    if !matches!(caller, Caller::UnusableCookies(..)) || RequestKind::of(parts) == RequestKind::RawStream {
         return None;
     }
-    let retry_after = *parts.extensions.get::<Arc<SessionContext>>()?.auth_retry_delay.get()?;
-    Some(SkippedSessionCheck { retry_after })
+    parts.extensions.get::<Arc<SessionContext>>()?.skipped_check.get().cloned()
 }
 
 /// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a

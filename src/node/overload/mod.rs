@@ -126,14 +126,22 @@ impl Overload {
 
         self.streams.wait(request_bytes, STREAM_WAIT_MAX).await.ok_or_else(|| {
             let interval = self.streams.admission_interval().unwrap_or_default();
-            self.schedule_retry(interval.max(RETRY_INTERVAL_MIN), RETURN_LONG)
+            self.schedule_retry(interval.max(RETRY_INTERVAL_MIN), RETURN_LONG);
+            self.retry_delay()
         })
     }
 
-    /// Records that a stream is shed because the application is overloaded. Returns how much longer than usual its client
-    /// should wait before it retries.
-    pub(crate) fn shed_stream(&self) -> Duration {
-        self.schedule_retry(RETRY_INTERVAL_MIN, RETURN_SHORT)
+    /// How much longer than usual a client that is shed now should wait before it retries.
+    pub(crate) fn retry_delay(&self) -> Duration {
+        let delay = self.state.lock().retry_backlog(Instant::now()).max(RETRY_INTERVAL_MIN);
+
+        // Without jitter, all clients that get the longest delay would return together.
+        delay.mul_f64(0.5 + 0.5 * fastrand::f64())
+    }
+
+    /// Records that a stream was shed because the application is overloaded.
+    pub(crate) fn record_shed_stream(&self) {
+        self.schedule_retry(RETRY_INTERVAL_MIN, RETURN_SHORT);
     }
 
     /// Records that a connection was closed before its handshake. Its client can't be told when to retry.
@@ -234,16 +242,15 @@ impl Overload {
         }
     }
 
-    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay.
+    /// Schedules the retry of a shed client `interval` after that of the previous one.
     /// `reconnect_allowance` is how much later the client may really be back: in a storm, it fails at every node, and
     /// reaches its longest backoff.
-    fn schedule_retry(&self, interval: Duration, reconnect_allowance: Duration) -> Duration {
+    fn schedule_retry(&self, interval: Duration, reconnect_allowance: Duration) {
         let now = Instant::now();
         let mut state = self.state.lock();
         let begins_shedding = state.last_retry_due.is_none_or(|due| due + OVERLOAD_ENDS_AFTER <= now);
 
-        let backlog = state.last_retry_due.map_or(Duration::ZERO, |due| due.duration_since(now));
-        let delay = (backlog + interval).min(RETRY_DELAY_MAX);
+        let delay = (state.retry_backlog(now) + interval).min(RETRY_DELAY_MAX);
         state.last_retry_due = Some(now + delay);
         state.record_overload(now + delay, reconnect_allowance);
         drop(state);
@@ -251,13 +258,15 @@ impl Overload {
         if begins_shedding {
             warn!("more clients are coming than this node can take at once, telling some to return later");
         }
-
-        // Without jitter, all clients that get the longest delay would return together.
-        delay.mul_f64(0.5 + 0.5 * fastrand::f64())
     }
 }
 
 impl State {
+    /// The time until the last of the shed clients is due to retry.
+    fn retry_backlog(&self, now: Instant) -> Duration {
+        self.last_retry_due.map_or(Duration::ZERO, |due| due.duration_since(now))
+    }
+
     fn record_overload(&mut self, until: Instant, reconnect_allowance: Duration) {
         self.overloaded_until = self.overloaded_until.max(until + OVERLOAD_ENDS_AFTER);
         self.expect_clients_until(until + reconnect_allowance);

@@ -274,7 +274,8 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
     let overload = Overload::new(2);
     assert!(!overload.is_overloaded() && !overload.report().expects_clients);
     for (clients, delay) in [(1, RETRY_INTERVAL_MIN), (49_999, 10 * SECOND), (550_001, RETRY_DELAY_MAX)] {
-        let last = (0..clients).fold(Duration::ZERO, |_, _| overload.shed_stream());
+        (0..clients).for_each(|_| overload.record_shed_stream());
+        let last = overload.retry_delay();
         assert!((delay / 2..=delay).contains(&last), "{last:?}");
     }
     for (time, expected) in
@@ -283,7 +284,7 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
         advance(time).await;
         assert_eq!([overload.is_overloaded(), overload.report().expects_clients], expected);
     }
-    assert!(overload.shed_stream() <= RETRY_INTERVAL_MIN);
+    assert!(overload.retry_delay() <= RETRY_INTERVAL_MIN);
 }
 
 #[tokio::test(start_paused = true)]

@@ -51,8 +51,8 @@ use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::RawStreamState;
-use self::recheck::Recheck;
 pub(crate) use self::recheck::SkippedSessionCheck;
+use self::recheck::{Recheck, wait_for_session_check};
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -424,6 +424,7 @@ impl Stream {
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
             () = wait_for_revocation(auth) => {}
+            () = wait_for_session_check(self.recheck.as_deref_mut()) => {}
         }
         Ok(())
     }
@@ -505,7 +506,7 @@ impl Stream {
     fn reset_timer(&mut self) {
         let keep_alive = self.heartbeat_due();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
-        let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
+        let recheck = self.recheck.as_ref().and_then(|recheck| recheck.due);
         let others =
             [self.end_state.deadline(), self.topic_creation_deadline(), expires, recheck].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));

@@ -6,8 +6,10 @@
 //! A subscriber who is served anonymously because the node skipped their session check is rechecked too, so that their
 //! next request identifies them.
 
+use std::future::pending;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{EndState, Stream};
@@ -21,54 +23,75 @@ const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(10);
 /// once.
 const SSE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// How often a stream whose session check is due tries to ask its client, if the client couldn't reconnect at first.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// A session check that the node skipped, because too many calls were waiting for the application. The subscriber is
 /// served anonymously, although they may be signed in.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SkippedSessionCheck {
-    pub(crate) retry_after: Duration,
+    is_due: watch::Receiver<bool>,
 }
 
 impl SkippedSessionCheck {
-    /// The backoff while the application responds to other calls.
-    pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
-
-    /// The backoff once the application has stopped responding.
-    pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
+    /// Creates a check that is due when `turn` completes. `turn` runs in a task of its own, so that a stalled stream can't
+    /// hold up the checks behind it. The task ends early if the check is dropped.
+    pub(crate) fn due_after(turn: impl Future<Output = ()> + Send + 'static) -> Self {
+        let (sender, is_due) = watch::channel(false);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = turn => sender.send_modify(|is_due| *is_due = true),
+                () = sender.closed() => {}
+            }
+        });
+        Self { is_due }
+    }
 }
 
 /// When a stream is rechecked.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Recheck {
     interval: Duration,
-    /// When the client is asked to reconnect.
-    pub(super) due: Instant,
-    is_for_skipped_session_check: bool,
+    /// When the client is asked to reconnect. `None` while a skipped session check waits for its turn.
+    pub(super) due: Option<Instant>,
+    skipped_session_check: Option<SkippedSessionCheck>,
 }
 
 impl Recheck {
     pub(super) fn after(interval: Duration) -> Self {
-        Self {
-            interval,
-            due: Instant::now() + interval.saturating_sub(reconnect_window(interval)),
-            is_for_skipped_session_check: false,
-        }
+        let due = Instant::now() + interval.saturating_sub(reconnect_window(interval));
+        Self { interval, due: Some(due), skipped_session_check: None }
     }
 
     pub(super) fn for_skipped_session_check(check: SkippedSessionCheck) -> Self {
-        let jitter = check.retry_after.min(SkippedSessionCheck::BACKOFF_MAX).mul_f64(fastrand::f64());
-        Self { is_for_skipped_session_check: true, ..Self::after(check.retry_after + jitter) }
+        Self { interval: SESSION_CHECK_INTERVAL, due: None, skipped_session_check: Some(check) }
     }
+
+    fn is_due(&self) -> bool {
+        self.due.is_some_and(|due| due <= Instant::now())
+    }
+}
+
+/// Waits for the turn of a skipped session check, and makes its recheck due. Never completes if no check is waiting.
+pub(super) async fn wait_for_session_check(recheck: Option<&mut Recheck>) {
+    let Some(Recheck { due: due @ None, skipped_session_check: Some(check), .. }) = recheck else {
+        return pending().await;
+    };
+
+    // The wait is boxed to keep all other streams small. It fails only when the runtime shuts down.
+    let _ = Box::pin(check.is_due.wait_for(|is_due| *is_due)).await;
+    *due = Some(Instant::now());
 }
 
 impl Stream {
     /// Asks the client to reconnect, if that is due. Returns whether it did.
     pub(super) fn announce_recheck(&mut self) -> bool {
-        let Some(recheck) = self.recheck.as_deref_mut().filter(|recheck| recheck.due <= Instant::now()) else {
+        let Some(recheck) = self.recheck.as_deref_mut().filter(|recheck| recheck.is_due()) else {
             return false;
         };
 
         let window = reconnect_window(recheck.interval);
-        let is_for_skipped_session_check = recheck.is_for_skipped_session_check;
+        let is_for_skipped_session_check = recheck.skipped_session_check.is_some();
         // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
@@ -119,4 +142,24 @@ impl Stream {
 
 fn reconnect_window(interval: Duration) -> Duration {
     (interval / 5).min(RECONNECT_WINDOW_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_skipped_session_check_waits_for_its_turn_and_ends_with_its_stream() {
+        let hour = Duration::from_secs(3_600);
+        let (mut queue_entry, turn) = oneshot::channel::<()>();
+        let mut recheck = Recheck::for_skipped_session_check(SkippedSessionCheck::due_after(async { _ = turn.await }));
+        timeout(hour, wait_for_session_check(Some(&mut recheck))).await.expect_err("it has no turn");
+        assert!(!recheck.is_due());
+
+        drop(recheck);
+        timeout(hour, queue_entry.closed()).await.expect("the check leaves the queue");
+    }
 }

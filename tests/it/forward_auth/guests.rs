@@ -52,6 +52,26 @@ async fn users_whose_checks_were_skipped_become_members() {
 }
 
 #[tokio::test]
+async fn a_skipped_check_counts_as_overload_only_if_its_stream_is_refused() {
+    const SHEDDING_LOG: &str = "telling some to return later";
+    let site = Site::with_public_room().await;
+    let _held = site.hold_responses().await;
+    let request_streams = async |topic: &str| {
+        let url = format!("{}/sse?topic={topic}", site.cluster.url(0));
+        let request = |user| {
+            site.cluster.client.request(Method::GET, &url).header("cookie", format!("session={topic}{user}")).send()
+        };
+        join_all((0..30).map(request)).await
+    };
+
+    let _guests = request_streams("public").await;
+    assert!(!site.cluster.nodes[0].log().contains(SHEDDING_LOG));
+
+    request_streams("private").await;
+    site.cluster.nodes[0].wait_for_log(SHEDDING_LOG).await;
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn a_guest_keeps_their_stream_while_the_application_is_down() {
     let site = Site::with_public_room().await;
@@ -60,7 +80,7 @@ async fn a_guest_keeps_their_stream_while_the_application_is_down() {
     let request = site.cluster.client.request(Method::GET, &url).header("cookie", "session=nobody");
     let mut stream = request.timeout(Duration::from_secs(120)).send().await.expect("a response");
 
-    // Two heartbeats take longer than the longest backoff of a session check.
+    // A skipped session check would get its turn long before the second heartbeat.
     let mut text = String::new();
     while text.split_once("repl.ready").is_none_or(|(_, rest)| rest.matches("\n:").count() < 2) {
         let chunk = stream.chunk().await.expect("the stream is readable").expect("the stream stays open");

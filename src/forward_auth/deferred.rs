@@ -1,0 +1,103 @@
+//! Paces the session checks that were skipped under overload, and whose streams are served anonymously meanwhile.
+//!
+//! Such a check needs a new request, since only a response can carry the application's `Set-Cookie`. The streams
+//! therefore take turns to reconnect, and only while the application has capacity to spare. A turn can't reserve a
+//! permit, because its request comes later, and perhaps to another node. The rate of turns adapts instead: it rises
+//! slowly enough for the first calls to reveal a queue, and falls while there is one.
+
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
+
+const TURNS_PER_SECOND_MIN: f64 = 2.0;
+const TURNS_PER_SECOND_MAX: f64 = 500.0;
+
+/// What each turn adds to the rate, which therefore doubles in about three seconds.
+const RATE_INCREASE: f64 = 0.25;
+
+/// The factor by which the rate falls in each [`BUSY_POLL_INTERVAL`] without spare capacity.
+const RATE_DECREASE_FACTOR: f64 = 0.9;
+
+/// How often the first check in the queue looks for spare capacity. The others sleep.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// After this long without a turn, the rate is no longer known to be safe.
+const RATE_TTL: Duration = Duration::from_secs(3);
+
+/// The queue of deferred checks, which is that of tokio's fair mutex.
+#[derive(Debug)]
+pub(super) struct DeferredChecks(Mutex<Pace>);
+
+#[derive(Debug)]
+struct Pace {
+    turns_per_second: f64,
+    last_turn: Instant,
+}
+
+impl DeferredChecks {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(Pace { turns_per_second: TURNS_PER_SECOND_MIN, last_turn: Instant::now() }))
+    }
+
+    /// Waits for the caller's turn. Dropping the future leaves the queue.
+    pub(super) async fn wait_for_turn(&self, has_spare_capacity: impl Fn() -> bool) {
+        let mut pace = self.0.lock().await;
+        sleep_until(pace.last_turn + Duration::from_secs_f64(pace.turns_per_second.recip())).await;
+
+        while !has_spare_capacity() {
+            sleep(BUSY_POLL_INTERVAL).await;
+            pace.turns_per_second = (pace.turns_per_second * RATE_DECREASE_FACTOR).max(TURNS_PER_SECOND_MIN);
+        }
+
+        pace.turns_per_second = if pace.last_turn.elapsed() < RATE_TTL {
+            (pace.turns_per_second + RATE_INCREASE).min(TURNS_PER_SECOND_MAX)
+        } else {
+            TURNS_PER_SECOND_MIN
+        };
+        pace.last_turn = Instant::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::sync::Semaphore;
+    use tokio::task::unconstrained;
+
+    use super::*;
+    use crate::forward_auth::concurrency::Outcome;
+    use crate::forward_auth::permits::Permits;
+
+    const RECONNECT_TIME: Duration = Duration::from_millis(600);
+
+    #[tokio::test(start_paused = true)]
+    async fn deferred_checks_use_spare_capacity_and_keep_the_queue_of_the_application_short() {
+        const GUESTS: u32 = 1_000;
+
+        for (workers, service_ms, seconds_max) in [(2, 400, 400), (4, 100, 50), (4, 20, 30), (100, 300, 60)] {
+            let service_time = Duration::from_millis(service_ms);
+            let workers = Semaphore::new(workers);
+            let permits = Permits::new();
+            let checks = DeferredChecks::new();
+            let queueing_delay_of_check = async || {
+                checks.wait_for_turn(|| permits.allows_deferred_call()).await;
+                sleep(RECONNECT_TIME).await;
+
+                let arrived = Instant::now();
+                let permit = permits.acquire_or_shed(true).await.expect("no check is skipped again");
+                let _worker = workers.acquire().await;
+                let delay = arrived.elapsed();
+                sleep(service_time).await;
+                permit.record(Outcome::Answered, 1);
+                delay
+            };
+
+            let began = Instant::now();
+            let delays = unconstrained(join_all((0..GUESTS).map(|_| queueing_delay_of_check()))).await;
+            let mean_delay = delays.iter().sum::<Duration>() / GUESTS;
+            assert!(mean_delay < service_time, "{service_ms} ms: {mean_delay:?}");
+            assert!(began.elapsed().as_secs() < seconds_max, "{service_ms} ms: {:?}", began.elapsed());
+        }
+    }
+}
