@@ -1,13 +1,16 @@
 //! Keys that verify tokens.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
+use hmac::{Hmac, KeyInit, Mac};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use serde::Deserialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use thiserror::Error;
+use uuid::Uuid;
 
 use super::pem;
 use crate::text::{Placeholders, PublicText};
@@ -153,6 +156,11 @@ impl KeySet {
         self.0.iter().map(Key::hash)
     }
 
+    /// The [`Key::check_value`] of each key.
+    pub(super) fn check_values(&self, cluster: Uuid) -> BTreeSet<u64> {
+        self.0.iter().map(|key| key.check_value(cluster)).collect()
+    }
+
     fn hmac(secret: &[u8]) -> Self {
         Self(vec![Key { algorithm: Algorithm::HS256, id: None, key: DecodingKey::from_secret(secret) }])
     }
@@ -169,6 +177,24 @@ impl Key {
             self.key.kind();
         let hash = Sha256::new_with_prefix("repl token key").chain_update(bytes).finalize();
         u64::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    /// A value by which the nodes of one cluster can compare their keys. It must not be a plain hash: HMAC replaces a long
+    /// secret with its hash, so that hash could sign tokens.
+    fn check_value(&self, cluster: Uuid) -> u64 {
+        let mac = Hmac::<Sha256>::new_from_slice(self.canonical_bytes()).expect("HMAC takes keys of every length");
+        let tag = mac.chain_update("repl key check value").chain_update(cluster.as_bytes()).finalize().into_bytes();
+        u64::from_be_bytes(*tag.first_chunk().expect("a tag has 32 bytes"))
+    }
+
+    /// The bytes that identify the key, whether it was read from PEM or from a JWK.
+    fn canonical_bytes(&self) -> &[u8] {
+        match self.key.kind() {
+            DecodingKeyKind::SecretOrDer(der) if self.algorithm == Algorithm::RS256 => {
+                pem::rsa_modulus(der).unwrap_or(der)
+            }
+            DecodingKeyKind::SecretOrDer(bytes) | DecodingKeyKind::RsaModulusExponent { n: bytes, .. } => bytes,
+        }
     }
 
     /// `None` if the key's algorithm is not supported.

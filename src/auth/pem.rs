@@ -5,7 +5,7 @@ use pem::Pem;
 use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
-use x509_cert::der::asn1::AnyRef;
+use x509_cert::der::asn1::{AnyRef, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 
 const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
@@ -39,6 +39,11 @@ pub(super) fn private_key(text: &[u8]) -> Option<(Algorithm, Vec<u8>)> {
         }
         _ => None,
     }
+}
+
+/// The modulus of an RSA public key in PKCS #1, without leading zeros.
+pub(super) fn rsa_modulus(der: &[u8]) -> Option<&[u8]> {
+    Some(Vec::<UintRef<'_>>::from_der(der).ok()?.first()?.as_bytes())
 }
 
 /// A key that is encrypted or cut off is not DER.

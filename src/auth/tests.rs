@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::*;
 use crate::domain::{Pattern, Timestamp, TokenIdentity, TopicName};
@@ -489,4 +490,26 @@ fn a_secret_may_begin_with_a_brace_unless_it_resembles_json() {
         let texts = [format!("{{{random}"), format!("{{\"n\":\"{random}"), format!("{{n:{random}}}")];
         assert_eq!(texts.map(|text| parse(text.as_bytes()).is_ok()), [true, false, false]);
     }
+}
+
+#[test]
+fn a_check_value_is_an_hmac_of_the_cluster_id_and_fetched_keys_have_none() {
+    let cluster = Uuid::from_bytes([b'c'; 16]);
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET), b"repl key check valuecccccccccccccccc");
+    let expected = u64::from_be_bytes(tag.as_ref()[..8].try_into().expect("eight bytes"));
+    let verifier = hmac_verifier();
+    assert_eq!(verifier.key_check_values(cluster), Some([expected].into()));
+
+    verifier.enable_jwks_refresh();
+    assert_eq!(verifier.key_check_values(cluster), None);
+}
+
+#[test]
+fn an_rsa_key_has_the_same_check_value_in_pem_and_as_a_jwk() {
+    const MODULUS_OFFSET: usize = 33;
+    let pair = Pair::rsa();
+    let der = ::pem::parse(&pair.public).expect("PEM").into_contents();
+    let jwk = json!({ "kty": "RSA", "n": BASE64_URL_SAFE_NO_PAD.encode(&der[MODULUS_OFFSET..][..256]), "e": "AQAB" });
+    let from_jwk = KeySet::parse(jwk.to_string().as_bytes()).expect("a key");
+    assert_eq!(from_jwk.check_values(Uuid::nil()), pair.keys().check_values(Uuid::nil()));
 }

@@ -1,6 +1,6 @@
 //! JWT verification.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
@@ -11,6 +11,7 @@ use jsonwebtoken::{Algorithm, Header, Validation};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::Notify;
+use uuid::Uuid;
 
 use super::cache::{Cache, Fingerprint};
 use super::claims::Claims;
@@ -209,6 +210,12 @@ impl TokenVerifier {
             let fetch = |jwks_refresh: &JwksRefresh| jwks_refresh.request_fetch(Fingerprint::of(&id.to_string()), now);
             if self.jwks_refresh.get().is_some_and(fetch) { TokenError::NewKey } else { TokenError::UnknownKey }
         })
+    }
+
+    /// A check value for each current key, which only the other nodes of the cluster may see. `None` if keys are fetched
+    /// from a URL, since nodes fetch them at different times.
+    pub(crate) fn key_check_values(&self, cluster: Uuid) -> Option<BTreeSet<u64>> {
+        self.jwks_refresh.get().is_none().then(|| self.keys().keys.check_values(cluster))
     }
 
     /// The principal of clients without a token.

@@ -5,8 +5,15 @@ use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
 use crate::domain::{ClockOffset, NodeId, majority};
 use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
 
-/// The health that the node reports. Older versions report none, so it is computed here from the node list.
+/// The cluster's health, with only the findings that need attention.
 pub(super) fn of(cluster: &ClusterBody) -> Health {
+    let mut health = with_notices(cluster);
+    health.findings.retain(Finding::needs_attention);
+    health
+}
+
+/// The health that the node reports. Older versions report none, so it is computed here from the node list.
+pub(super) fn with_notices(cluster: &ClusterBody) -> Health {
     cluster.health.clone().unwrap_or_else(|| Health::of(&observations(cluster)))
 }
 

@@ -132,6 +132,7 @@ impl Monitor {
                 lag: (is_behind && member.lag > 0 && !is_copying).then_some(member.lag),
                 clock_offset: clocks.get(&member.id).copied(),
                 stream_connections: member.report.as_deref().and_then(HealthReport::stream_connections),
+                access: member.report.as_ref().and_then(|report| report.access.clone()),
                 findings: reported.chain(link).collect(),
             }
         };

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use super::capacity::Disk;
 use super::connection_checks::ConnectionFailures;
 use crate::domain::{NodeId, Position, Timestamp};
-use crate::health::{Counters, Finding, Growth, StreamConnections};
+use crate::health::{AccessSettings, Counters, Finding, Growth, StreamConnections};
 
 /// What a node reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -69,6 +69,8 @@ pub(crate) struct HealthReport {
     pub(crate) return_times: BTreeMap<u64, Duration>,
     /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
     pub(crate) settings: BTreeMap<String, String>,
+    /// Older versions don't send them.
+    pub(crate) access: Option<AccessSettings>,
     /// The digest of the policies that it declares, if any.
     pub(crate) policies: Option<[u8; 8]>,
     /// Identifies what rarely changes in a report that was received. Older versions send none.

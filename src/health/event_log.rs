@@ -149,8 +149,9 @@ impl EventLog {
             finding.code.is_outage().then(|| self.outage.get_or_insert(Outage { since: now, is_recorded: false }));
         let new = || OpenFinding { finding: finding.clone(), since: now, updates: 0, is_recorded: false };
         let open = self.open.entry(finding.key()).or_insert_with(new);
-        // A node that was slow, and is down now.
-        if finding.code == FindingCode::NodeDown && open.finding.text != finding.text {
+        // A node that was slow may be down now, and nodes that differ on purpose may now also differ by mistake.
+        let records_changes = matches!(finding.code, FindingCode::NodeDown | FindingCode::AccessSettingsDiffer);
+        if records_changes && open.finding.text != finding.text {
             open.finding = finding.clone();
             if open.is_recorded {
                 open.updates = 0;

@@ -59,6 +59,7 @@ pub(crate) enum FindingCode {
     WebhookMessagesLost,
     PresenceLogLost,
     SettingsDiffer,
+    AccessSettingsDiffer,
     PoliciesNotSet,
     ClockSkew,
     RemovedNode,
@@ -112,7 +113,7 @@ impl FindingCode {
             Self::WebhookFailing => "the-webhook-fails",
             Self::WebhookMessagesLost => "the-webhook-has-lost-messages",
             Self::PresenceLogLost => "a-presence-log-is-missing",
-            Self::SettingsDiffer => "nodes-have-different-settings",
+            Self::SettingsDiffer | Self::AccessSettingsDiffer => "nodes-have-different-settings",
             Self::PoliciesNotSet => "configured-policies-are-not-applied",
             Self::ClockSkew => "clock-skew",
             Self::RemovedNode => "a-removed-node-was-restarted",
@@ -507,6 +508,7 @@ impl Finding {
             | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost
             | FindingCode::SettingsDiffer
+            | FindingCode::AccessSettingsDiffer
             | FindingCode::PoliciesNotSet
             | FindingCode::RemovedNode
             | FindingCode::JoinAddressReused
@@ -516,6 +518,11 @@ impl Finding {
                 return None;
             }
         })
+    }
+
+    /// Whether this is more than a notice. A notice has the status `ok`, and must trigger no alert.
+    pub(crate) fn needs_attention(&self) -> bool {
+        self.status != Severity::Ok
     }
 
     /// What is wrong and what to do, with the cause if there is one.

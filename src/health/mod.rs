@@ -8,6 +8,7 @@
 //! Counters of all nodes → Load → LoadHistory: the last hour
 //! ```
 
+mod access;
 mod event_log;
 mod finding;
 mod growth;
@@ -24,6 +25,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub(crate) use self::access::AccessSettings;
 pub(crate) use self::event_log::{Event, EventLog};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::growth::{Growth, Ranking};
@@ -63,8 +65,12 @@ impl Health {
         let writable = observations.writable;
         let outage = (!writable).then(|| outage(observations));
         let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
-        let mut findings: Vec<Finding> =
-            outage.into_iter().chain(per_node).chain(headroom::finding(observations)).collect();
+        let mut findings: Vec<Finding> = outage
+            .into_iter()
+            .chain(per_node)
+            .chain(headroom::finding(observations))
+            .chain(access::finding(observations))
+            .collect();
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
         // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());

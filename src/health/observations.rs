@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Finding, FindingCode, StreamConnections};
+use super::{AccessSettings, Finding, FindingCode, StreamConnections};
 use crate::domain::{ClockOffset, NodeId, majority};
 
 /// The input from which [`Health`](super::Health) is computed.
@@ -47,6 +47,8 @@ pub(crate) struct ObservedNode {
     pub(crate) clock_offset: Option<ClockOffset>,
     /// `None` while it starts, or if its version doesn't report its limit.
     pub(crate) stream_connections: Option<StreamConnections>,
+    /// `None` while it starts, or if its version doesn't report them.
+    pub(crate) access: Option<AccessSettings>,
     /// Problems that it reports itself.
     pub(crate) findings: Vec<Finding>,
 }
@@ -66,6 +68,7 @@ impl ObservedNode {
             lag: None,
             clock_offset: None,
             stream_connections: None,
+            access: None,
             findings: Vec::new(),
         }
     }

@@ -131,3 +131,35 @@ fn health_warns_if_the_other_nodes_could_not_take_the_streams_of_one() {
         assert_eq!(finding.as_ref().map(|finding| &finding.text[..13]), expected, "{connections:?}");
     }
 }
+
+#[test]
+fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
+    let open = || AccessSettings { requires_credentials: false, key_check_values: None, auto_create: false };
+    let from_url = || AccessSettings { requires_credentials: true, ..open() };
+    let keys = |keys: &[u64]| AccessSettings { key_check_values: Some(keys.iter().copied().collect()), ..from_url() };
+    let no_common_key = Some("Nodes 1 and 2 have no token key in common.");
+
+    for (first, second, expected) in [
+        (open(), open(), None),
+        (keys(&[1]), keys(&[1, 2]), None),
+        (keys(&[1]), from_url(), None),
+        (keys(&[]), keys(&[]), None),
+        (keys(&[1]), keys(&[2]), no_common_key),
+        (keys(&[1]), keys(&[]), no_common_key),
+        (keys(&[1]), open(), Some("Node 2 requires no token or session, but node 1 does.")),
+        (
+            open(),
+            AccessSettings { auto_create: true, ..open() },
+            Some("Node 2 has `--auto-create`, but node 1 doesn't."),
+        ),
+    ] {
+        // The third node has an older release, and reports no settings.
+        let mut observations = observations("uuu", true);
+        observations.nodes[0].access = Some(first);
+        observations.nodes[1].access = Some(second);
+
+        let health = Health::of(&observations);
+        assert_eq!(health.findings.first().map(|finding| &*finding.text), expected);
+        assert_eq!(health.status, Severity::Ok);
+    }
+}

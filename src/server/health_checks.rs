@@ -6,11 +6,12 @@ use tokio::sync::watch;
 
 use super::tls::Certificates;
 use super::{memory, outbox, webhook};
+use crate::auth::TokenVerifier;
 use crate::domain::Timestamp;
 use crate::forward_auth::ForwardAuth;
-use crate::health::{Counters, Finding};
+use crate::health::{AccessSettings, Finding};
 use crate::http::{Limit, Limits, Metrics};
-use crate::node::Node;
+use crate::node::{ClusterView, Node};
 use crate::outbox::Outbox;
 use crate::tls::{Acceptor, MutualTls};
 
@@ -20,6 +21,8 @@ pub(super) struct HealthChecks {
     pub(super) metrics: Metrics,
     pub(super) certificates: Certificates,
     pub(super) issuer_errors: Vec<watch::Receiver<Option<String>>>,
+    /// The verifier of the API's tokens, or `None` if the node requires no credentials.
+    pub(super) verifier: Option<Arc<TokenVerifier>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
     /// The node has neither authentication nor `--insecure`.
@@ -31,8 +34,8 @@ pub(super) struct HealthChecks {
 impl HealthChecks {
     /// Runs the node's health monitor with these checks.
     pub(super) fn run(self, node: Node, limits: &Limits) -> impl Future<Output = ()> + use<> {
-        let id = node.cluster().node;
-        node.clone().monitor(limits.stream_connections_max() as u64, move || -> (Counters, Vec<Finding>) {
+        let ClusterView { cluster, node: id, .. } = node.cluster();
+        node.clone().monitor(limits.stream_connections_max() as u64, move || {
             let mut refusing = self.metrics.recent_refusals();
             let is_full = refusing.remove(&Limit::Connections).is_some();
             let lasting = refusing.into_iter().filter(|(_, refusing)| refusing.is_lasting());
@@ -61,7 +64,13 @@ impl HealthChecks {
                 .flatten()
                 .chain(webhook::findings(&node))
                 .chain(outbox::findings(&self.outbox, id));
-            (self.metrics.counters(&node.counts()), findings.collect())
+
+            let access = AccessSettings {
+                requires_credentials: self.verifier.is_some(),
+                key_check_values: self.verifier.as_ref().and_then(|verifier| verifier.key_check_values(cluster)),
+                auto_create: node.topic_defaults().auto_create,
+            };
+            (self.metrics.counters(&node.counts()), access, findings.collect())
         })
     }
 }

@@ -72,6 +72,7 @@ impl<'a> Parts<'a> {
             metrics: metrics.clone(),
             certificates: certificates.clone(),
             issuer_errors: keys.iter().map(|(_, keys)| keys.issuer_error()).collect(),
+            verifier: options.auth.clone(),
             forward_auth: options.forward_auth.clone(),
             outbox: outbox.clone(),
             is_open_by_default: config.is_open_by_default(),

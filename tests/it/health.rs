@@ -10,6 +10,7 @@ use crate::cluster::{
     Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANSFER_LOG, WallClock, poll_until, wait_until,
 };
 use crate::ext4::Ext4;
+use crate::storage::finding;
 
 /// A node, and the token to query it with.
 pub(crate) struct Observer<'a> {
@@ -373,6 +374,27 @@ async fn every_node_records_cluster_wide_traffic_history() {
         let is_busy =
             ["messages", "publishes", "deliveries", "p99Micros"].iter().all(|name| point[name].as_f64() > Some(0.0));
         (is_busy && point["streams"] == 1).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_alert() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    let secret = cluster.write_token_secret();
+    cluster.add(&["--bootstrap", "--token-secret-file", &secret]).await;
+    let open = cluster.join().await;
+
+    let notice = finding(&cluster.client, cluster.url(open), "access_settings_differ").await;
+    let text = notice["text"].as_str().expect("a text");
+    assert_eq!(notice["status"], "ok");
+    cluster.nodes[0].wait_for_log(text).await;
+    let is_shown = async || cluster.nodes[0].admin(&["status"]).await.contains(text).then_some(());
+    wait_until("repl cluster status shows the notice", is_shown).await;
+
+    assert!(!at(&cluster, open).get("/metrics").await.contains("access_settings_differ"));
+    wait_until("repl check succeeds", async || {
+        run_command(repl(&["check", "--server", cluster.url(open)])).await.status.success().then_some(())
     })
     .await;
 }

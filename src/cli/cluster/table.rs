@@ -49,7 +49,7 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 }
 
 fn summary(cluster: &ClusterBody) -> String {
-    let health = health::of(cluster);
+    let health = health::with_notices(cluster);
     let format = cluster.format.as_ref().filter(|format| format.is_outdated());
     let about = [health::headline(cluster)].into_iter().chain(format.map(ToString::to_string));
     let removal = "The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned();
@@ -108,6 +108,7 @@ pub(super) fn how_to_join(cluster: &ClusterBody, flag: Option<&str>) -> (Value, 
     let text = format!(
         "Start the node with an empty data directory and, if the others have one, the same --cluster-secret-file:\n\n  \
          {line}\n\n{role} You can always start the node like this: --join has no effect once it has joined.\n\
+         It needs the same settings and REPL_ variables as the others, above all the token keys: it doesn't copy them.\n\
          On the machine of another node, also give it a --listen and a --data-dir of its own.\n"
     );
     (json!({ "command": line, "votes": flag.is_none() && voters < 5 }), text)

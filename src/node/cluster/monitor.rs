@@ -21,7 +21,9 @@ use crate::control::monitor::{Monitor, failed_links, settings_finding};
 use crate::control::readiness::readiness;
 use crate::control::report::HealthReport;
 use crate::domain::{NodeId, Timestamp};
-use crate::health::{Counters, DownReason, Event, EventLog, Finding, Health, LoadHistory, SAMPLE_INTERVAL, Severity};
+use crate::health::{
+    AccessSettings, Counters, DownReason, Event, EventLog, Finding, Health, LoadHistory, SAMPLE_INTERVAL, Severity,
+};
 use crate::node::{ClusterView, Fault, Inner, Node, ticker};
 use crate::rpc::{Channel, Endpoint};
 use crate::state::{MEMBERS_PER_TOPIC_MAX, Machine};
@@ -40,13 +42,14 @@ pub(crate) struct HealthHistory {
     connection_failures: Mutex<ConnectionFailures>,
 }
 
-/// The part of this node's health report that the `server` module supplies: load counters, the connection limit and its
-/// own warnings.
+/// The part of this node's health report that the `server` module supplies: load counters, the connection limit, the
+/// access settings and its own warnings.
 #[derive(Clone, Debug, Default)]
 struct ServerHealthSample {
     /// The load counters, which are `None` until the node serves.
     counters: Option<Counters>,
     stream_connections_max: Option<u64>,
+    access: Option<AccessSettings>,
     findings: Vec<Finding>,
 }
 
@@ -99,21 +102,22 @@ impl Node {
     }
 
     /// Samples this node's load and the cluster's health every second, until the node begins to stop. `sample_server`
-    /// supplies the server's load counters and health warnings.
+    /// supplies the server's load counters, access settings and health warnings.
     pub(crate) async fn monitor(
         self,
         stream_connections_max: u64,
-        mut sample_server: impl FnMut() -> (Counters, Vec<Finding>),
+        mut sample_server: impl FnMut() -> (Counters, AccessSettings, Vec<Finding>),
     ) {
         let Inner { consensus, health_history, drain, .. } = &*self.inner;
         let started = Instant::now();
         let mut ticks = ticker(SAMPLE_INTERVAL);
         while drain.begun.run_until_cancelled(ticks.tick()).await.is_some() {
-            let (counters, findings) = sample_server();
+            let (counters, access, findings) = sample_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
             *health_history.server_sample.lock() = ServerHealthSample {
                 counters: self.has_started_serving().then_some(Counters { uptime_ms, ..counters }),
                 stream_connections_max: Some(stream_connections_max),
+                access: Some(access),
                 findings,
             };
 
@@ -182,7 +186,7 @@ impl Node {
     fn own_report(&self, cluster: &ClusterState) -> HealthReport {
         let inner = &*self.inner;
         let ClusterState { node, ref local, .. } = *cluster;
-        let ServerHealthSample { counters, stream_connections_max, mut findings } =
+        let ServerHealthSample { counters, stream_connections_max, access, mut findings } =
             inner.health_history.server_sample.lock().clone();
 
         findings.extend(inner.health_history.monitor.lock().returned_nodes());
@@ -225,6 +229,7 @@ impl Node {
             disk: inner.observer.own_disk().map(|reading| reading.after(local.written_bytes)),
             return_times: inner.presence_expiry.reconnect_times_after_restart(),
             settings: inner.settings.shared.clone(),
+            access,
             policies: inner.declared_policy_writer.digest(),
             ..inner.overload.report()
         }
