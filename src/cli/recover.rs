@@ -82,7 +82,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let text = format!(
         "The node is now the only one of the new cluster {id}.\n{}\
          If it reads an outbox, hand the table over to it:\n\n  {handover}\n\n\
-         Start it without --join. Other nodes must join with empty data directories, never with their old ones.\n\n  {}\n",
+         Start it while the other nodes are stopped. They must join with empty data directories, never with their old ones.\n\n  {}\n",
         set_aside.unwrap_or_default(),
         start_command(matches, &config)
     );

@@ -50,8 +50,9 @@ impl From<AdminCommandError> for Problem {
             AdminCommandError::Refused(refused) => refused.into(),
             AdminCommandError::NoLeader => Self::of(
                 ErrorCode::NoLeader,
-                "The change was probably not made. Try again: a leader is elected within seconds if a majority of the voters \
-                 is up and connected.",
+                "The change was probably not made. It needs a leader, which is elected within seconds if a majority of the \
+                 voters is up and connected. Start the missing voters first, even to remove one. If they are lost for good, \
+                 see `repl recover --help`.",
             ),
             AdminCommandError::Unreachable { node } => Self::of(
                 ErrorCode::NodeUnreachable,
