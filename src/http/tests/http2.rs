@@ -94,6 +94,18 @@ async fn bodies_larger_than_the_windows_pass_in_both_directions() {
 }
 
 #[tokio::test]
+async fn a_request_may_have_a_hundred_headers_and_any_number_of_cookies() {
+    let (_server, Client(mut client, _)) = start(Limits::default()).await;
+    for (name, count, status) in [("x", 100, 200), ("x", 101, 431), ("cookie", 1_000, 200)] {
+        let request =
+            (0..count).fold(Request::get("http://localhost/topics"), |request, _| request.header(name, "a=b"));
+        poll_fn(|cx| client.poll_ready(cx)).await.expect("an open connection");
+        let (response, _) = client.send_request(request.body(()).expect("a request"), true).expect("sent");
+        assert_eq!(response.await.expect("a response").status().as_u16(), status, "{count} of {name}");
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
     let (_server, Client(mut client, _)) = start(Limits::default()).await;
     let request = Request::post("http://localhost/topics/t").header("content-type", "application/json");

@@ -8,6 +8,7 @@
 //! client knows which ones it can send again (RFC 9113, section 6.8).
 
 mod body;
+mod headers;
 mod keep_alive;
 mod request;
 mod responder;

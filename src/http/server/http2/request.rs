@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::body::RequestBody;
 use super::responder::{Data, Responder};
 use super::shared::SharedConnection;
-use super::{Client, Io, STREAMS_MAX};
+use super::{Client, Io, STREAMS_MAX, headers};
 use crate::domain::Timestamp;
 use crate::http::server::sse_writer::{SseWriter, Transport};
 use crate::http::server::{CloseReason, Service, ServiceResponse};
@@ -35,9 +35,14 @@ pub(super) fn spawn<S: Service, I: Io>(
         return respond.send_reset(Reason::REFUSED_STREAM);
     }
 
+    let (mut head, stream) = request.into_parts();
+    head.headers = match headers::limit_count(head.headers) {
+        Some(headers) => headers,
+        None => return reject_headers(respond),
+    };
+
     let in_flight = client.state.begin_request(Version::HTTP_2);
     let server = Arc::clone(client.server);
-    let (mut head, stream) = request.into_parts();
     server.attach_client_info(&mut head, client.remote, &client.admission);
 
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
@@ -87,6 +92,14 @@ pub(super) fn spawn<S: Service, I: Io>(
         }
     };
     client.server.tasks.spawn_on(handle, runtime);
+}
+
+/// Sends the empty response that `h2` itself sends if the headers are too large.
+fn reject_headers(mut respond: SendResponse<Data>) {
+    let mut response = Response::new(());
+    *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    // Sending fails only if the client has reset the request.
+    let _ = respond.send_response(response, true);
 }
 
 /// Waits until the client resets the request. Meanwhile, sends `100 Continue` when the route first reads the body, if the
