@@ -10,6 +10,7 @@ pub mod causes;
 mod descriptors;
 mod error;
 mod health_checks;
+mod host;
 // Setup of the Mercure hub.
 mod hub;
 mod keys;
@@ -29,9 +30,9 @@ mod webhook;
 
 use std::io;
 use std::path::{self, PathBuf};
-use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -39,6 +40,7 @@ use tracing::{info, warn};
 
 pub use self::error::RunError;
 pub(crate) use self::error::{hint, socket_hint};
+use self::host::Host;
 pub use self::keys::KeysError;
 pub(crate) use self::keys::load_verifier;
 pub use self::listeners::Listener;
@@ -122,15 +124,24 @@ impl Server {
     /// # Errors
     /// See [`RunError`].
     pub async fn run(
-        mut self,
+        self,
         fan_out: Handle,
-        mut report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
+        report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
         stop: impl Future<Output = ()>,
         reload: Arc<Notify>,
     ) -> Result<(), RunError> {
-        let mut stop = pin!(stop);
+        host::relay(move |host| self.run_boxed(fan_out, host, reload), report, stop).await
+    }
+
+    /// Erases the future's type, because even a non-generic `async fn` is compiled in the crate that polls it.
+    #[inline(never)]
+    fn run_boxed(self, fan_out: Handle, host: Host, reload: Arc<Notify>) -> BoxFuture<'static, Result<(), RunError>> {
+        Box::pin(self.run_with_restarts(fan_out, host, reload))
+    }
+
+    async fn run_with_restarts(mut self, fan_out: Handle, host: Host, reload: Arc<Notify>) -> Result<(), RunError> {
         loop {
-            let (node, outcome) = Box::pin(self.run_node(&fan_out, &mut report, stop.as_mut(), &reload)).await?;
+            let (node, outcome) = Box::pin(self.run_node(&fan_out, &host, &reload)).await?;
             if let Ok(Stop::OutOfSpace(copy)) = outcome {
                 node.close_and_discard(copy).await?;
                 continue;
@@ -147,8 +158,7 @@ impl Server {
     async fn run_node(
         &mut self,
         fan_out: &Handle,
-        report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
-        mut stop: Pin<&mut impl Future<Output = ()>>,
+        host: &Host,
         reload: &Arc<Notify>,
     ) -> Result<(Node, Result<Stop, RunError>), RunError> {
         let (config, tasks) = (&self.config, Supervisor::default());
@@ -168,12 +178,12 @@ impl Server {
         let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out.clone());
         // `node` is kept until the end: it locks the data directory, to which other tasks still write.
         let (stopped, exporting) =
-            match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, stop.as_mut())).await {
+            match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, host)).await {
                 Ok((node, peers)) => {
                     let exporting = exporter.map(|exporter| exporter.start(&node.cluster(), &tasks));
                     let api = parts.connect(&node, peers);
                     let reporter = Reporter { config, listen, peer_listen, data_dir, banner: self.banner };
-                    let outcome = self.serve(&node, api, &tasks, reporter.run(&node, report, stop, &tasks.stop)).await;
+                    let outcome = self.serve(&node, api, &tasks, reporter.run(&node, host, &tasks.stop)).await;
                     tasks.stop.cancel();
                     wait_for("consensus to stop", node.shut_down()).await;
                     (Ok((node, outcome)), exporting)
@@ -249,14 +259,14 @@ impl Server {
     }
 }
 
-/// Starts the node, unless `stop` comes first. Meanwhile it responds to nodes that look for a cluster, and to operators.
+/// Starts the node, unless the host stops it first. Meanwhile it responds to nodes that look for a cluster, and to operators.
 /// Returns the node, and gives the listener back.
 async fn start_node(
     settings: NodeSettings,
     admin_socket: PathBuf,
     peers: TcpListener,
     tasks: &Supervisor,
-    stop: Pin<&mut impl Future<Output = ()>>,
+    host: &Host,
 ) -> Result<(Node, TcpListener), NodeError> {
     let bootstrap = Bootstrap::of(&settings);
     let bootstrapped = tasks.stop.child_token();
@@ -275,7 +285,7 @@ async fn start_node(
     let node = tokio::select! {
         node = Node::open(settings, bootstrap.clone(), tasks.clone()) => node,
         never = admin::explain_wait(admin_socket, bootstrap.log().clone()) => match never {},
-        () = stop => Err(NodeError::Stopped),
+        () = host.stop_requested() => Err(NodeError::Stopped),
     };
 
     drop(stop_discovery);

@@ -3,17 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use super::{RunError, ServerEvent, StartupReport, ready_file};
+use super::host::{Host, OwnedEvent};
+use super::{RunError, StartupReport, ready_file};
 use crate::config::Config;
 use crate::node::{ClusterView, Node, Role};
 
-/// Interval between status lines ([`ServerEvent::Condition`]).
+/// Interval between status lines ([`OwnedEvent::Condition`]).
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the status of a running node.
@@ -27,22 +27,16 @@ pub(super) struct Reporter<'a> {
 
 impl Reporter<'_> {
     /// Reports until a stop is requested, or the node fails.
-    pub(super) async fn run(
-        self,
-        node: &Node,
-        mut report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
-        mut stop: Pin<&mut impl Future<Output = ()>>,
-        stopping: &CancellationToken,
-    ) -> Result<(), RunError> {
+    pub(super) async fn run(self, node: &Node, host: &Host, stopping: &CancellationToken) -> Result<(), RunError> {
         let (mut status, mut reported_ready) = (interval(STATUS_INTERVAL), false);
         loop {
             let reported = tokio::select! {
                 is_ready = node.wait_until_serving(), if !reported_ready => {
                     reported_ready = is_ready;
-                    if is_ready { self.report_ready(node, &mut report) } else { Ok(()) }
+                    if is_ready { self.report_ready(node, host).await } else { Ok(()) }
                 }
-                _ = status.tick() => report(ServerEvent::Condition(status_line(node))),
-                () = &mut stop => break,
+                _ = status.tick() => host.report(OwnedEvent::Condition(status_line(node))).await,
+                () = host.stop_requested() => break,
                 () = node.stop_requested() => break,
                 () = stopping.cancelled() => {
                     node.report_fault().await;
@@ -51,17 +45,17 @@ impl Reporter<'_> {
             };
             reported.map_err(RunError::Tell)?;
         }
-        report(ServerEvent::Stops).map_err(RunError::Tell)
+        host.report(OwnedEvent::Stops).await.map_err(RunError::Tell)
     }
 
     /// The report comes last: whoever gets it may read the ready file at once.
-    fn report_ready(&self, node: &Node, report: impl FnOnce(ServerEvent<'_>) -> io::Result<()>) -> io::Result<()> {
+    async fn report_ready(&self, node: &Node, host: &Host) -> io::Result<()> {
         let startup = self.startup_report(node);
         self.banner.inspect(|print| print(&startup));
         if let Some(path) = &self.config.ready_file {
             ready_file::write(path, &startup)?;
         }
-        report(ServerEvent::Serves(&startup))
+        host.report(OwnedEvent::Serves(Box::new(startup))).await
     }
 
     fn startup_report(&self, node: &Node) -> StartupReport {
