@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use futures_util::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
@@ -113,31 +114,37 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
         return Ok(check::run(matches, options));
     }
     let client = Client::new(options?)?.with_retry_callback(lines::report_retry);
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(async {
-        let done = match name {
-            "pub" => publish::run(matches, &client).await,
-            "sub" => subscribe::run(matches, &client).await,
-            "policy" => policy::run(matches, &client).await,
-            "presence" => presence::run(matches, &client).await,
-            "revocation" => revocation::run(matches, &client).await,
-            "user" => user::run(matches, &client).await,
-            "streams" => streams::run(matches, &client).await,
-            "top" => top::run(matches, &client).await,
-            _ => topic::run(matches, &client).await,
-        };
-        match done {
-            Err(error) if matches!(name, "sub" | "top") && is_held_back(&client, &error).await => {
-                Err(error.context(HeldBack))
-            }
-            done => done,
-        }
-    });
+    let done = block_on(Box::pin(dispatch(name, matches, &client)));
     match done {
         // Not an error, as with `| head`. Only `pub` must report that not everything was published.
         Err(error) if name != "pub" && lines::is_broken_pipe(&error) => Ok(String::new().into()),
         done => done.map(CommandOutput::from),
     }
+}
+
+async fn dispatch(name: &str, matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
+    let done = match name {
+        "pub" => publish::run(matches, client).await,
+        "sub" => subscribe::run(matches, client).await,
+        "policy" => policy::run(matches, client).await,
+        "presence" => presence::run(matches, client).await,
+        "revocation" => revocation::run(matches, client).await,
+        "user" => user::run(matches, client).await,
+        "streams" => streams::run(matches, client).await,
+        "top" => top::run(matches, client).await,
+        _ => topic::run(matches, client).await,
+    };
+    match done {
+        Err(error) if matches!(name, "sub" | "top") && is_held_back(client, &error).await => {
+            Err(error.context(HeldBack))
+        }
+        done => done,
+    }
+}
+
+/// Runs a command on this thread. Without the trait object, tokio's `block_on` would compile the command three times.
+fn block_on<T>(command: LocalBoxFuture<'_, anyhow::Result<T>>) -> anyhow::Result<T> {
+    Builder::new_current_thread().enable_all().build()?.block_on(command)
 }
 
 /// Whether a stream has timed out at a server that is alive, as behind a proxy that buffers.

@@ -10,10 +10,9 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::runtime::Builder;
 
 use self::verdict::{ClusterFigures, Finding, Level, Thresholds, check_cluster};
-use super::read;
+use super::{block_on, read};
 use crate::api::cluster::ClusterBody;
 use crate::cli::arguments::option;
 use crate::cli::health;
@@ -68,10 +67,7 @@ pub(super) fn command() -> Command {
 
 /// Always returns a result to print: errors are reported as `unknown`.
 pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> CommandOutput {
-    let inspected = options.and_then(|options| {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(inspect(matches, options))
-    });
+    let inspected = options.and_then(|options| block_on(Box::pin(inspect(matches, options))));
     let report = inspected.unwrap_or_else(|error| Report {
         findings: vec![Finding::new(Level::Unknown, format!("{error:#}"))],
         measured: None,
