@@ -1,5 +1,8 @@
 //! The lines that a node prints once it is ready.
 
+use std::io;
+
+use super::output;
 use crate::config::reachable;
 use crate::server::StartupReport;
 
@@ -9,6 +12,18 @@ Set a token in each terminal. This signs with REPL_TOKEN_SECRET, unless you add 
   TOKEN=$(repl token create --subscribe hello --publish hello --manage hello)
 
 ";
+
+const QUICK_BUILD_NOTICE: &str =
+    "This build is not fully optimised. For production and benchmarks, use `make run` or `cargo build --release`.\n\n";
+
+/// Prints the banner. `repl dev` expects it in a single write.
+pub(super) fn print(started: &StartupReport) {
+    let mut text = banner(started);
+    if cfg!(debug_assertions) {
+        text.push_str(QUICK_BUILD_NOTICE);
+    }
+    output::write_best_effort(io::stdout(), text);
+}
 
 /// Shows the addresses of a node, and what to try next.
 #[must_use]

@@ -10,7 +10,7 @@ use super::hangup::{self, Job};
 use super::service::SystemdNotifier;
 use super::signal::{self, Signals};
 use super::start_advice::StartAdvice;
-use super::{EnvVars, banner, command, output};
+use super::{EnvVars, banner, command};
 use crate::config::{Config, SETTINGS};
 use crate::logging::{self, LoggingError};
 use crate::server::{Server, ServerEvent};
@@ -21,10 +21,7 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     let config = Config::load(command::flags(matches), environment)?;
     logging::init(config.log_format(), config.log_level()).map_err(|error| log_error(error, &config))?;
     let data_dir = config.data_dir.clone();
-    let server = Server {
-        banner: Some(|report| output::write_best_effort(io::stdout(), banner(report))),
-        ..Server::new(config)?
-    };
+    let server = Server { banner: Some(banner::print), ..Server::new(config)? };
     service.report("starting".to_owned());
     let report = move |event: ServerEvent<'_>| match event {
         ServerEvent::Serves(_) => service.ready(),

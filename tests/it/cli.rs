@@ -263,7 +263,8 @@ fn a_node_prints_its_address_and_shuts_down_cleanly_on_a_signal() {
         fs::write(&ready, "of an earlier start").expect("written");
         let running =
             Running::start(&mut repl(&["--listen", "127.0.0.1:0", "--ready-file", &ready, "--data-dir", &data]));
-        let banner = running.read_until("/topics/hello");
+        let last_line = if cfg!(debug_assertions) { "not fully optimised" } else { "/topics/hello" };
+        let banner = running.read_until(last_line);
         assert_eq!(running.stop(signal), Some(0));
 
         let ready: serde_json::Value = serde_json::from_slice(&fs::read(&ready).expect("written")).expect("JSON");
