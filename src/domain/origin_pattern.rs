@@ -42,7 +42,7 @@ fn registrable_domain(host: &str) -> Option<&str> {
     let is_name = name.split('.').all(|label| !label.is_empty() && label.bytes().all(in_label)) && is_number(port);
     match name.rsplit('.').next().filter(|last| is_name && !is_number(last))? {
         last @ "localhost" => Some(last),
-        _ => psl::domain_str(name),
+        _ => addr::parse_dns_name(name).ok()?.root(),
     }
 }
 
