@@ -2,7 +2,7 @@
 # A Mac has make 3.81, which must be able to read this file and steps.mk.
 
 CARGO ?= cargo
-# Words for the broker: make run ARGS="--listen 127.0.0.1:8000".
+# Words for the broker: make start ARGS="--listen 127.0.0.1:8000".
 ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -19,12 +19,17 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
 
-run: ## Start a broker on this machine (ARGS="…" are its arguments)
+# There are no examples, but asking for them gives the dependencies the features that they have in `make test`.
+start: ## Start a broker from a quick build, which `make test` shares (ARGS="…" are its arguments)
+	env $(BUILD) $(CARGO) build --locked --bin repl --examples
+	"$(TARGET)/debug/repl" $(ARGS)
+
+run: ## Start a broker from the optimised build, for production and benchmarks (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
 
 check: ## Check format, lints and text, without running the program: for use before each commit

@@ -32,7 +32,7 @@ test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie documents failov
 test-guides: ARGS = $(addsuffix .test.js,first-application production proxies runbook webhook)
 endif
 
-# One build for `make test` and all steps, so that a test that has failed runs again without compiling. Incremental compilation and line
+# One build for `make start`, `make test` and all steps, so that a test that has failed runs again without compiling. Incremental compilation and line
 # numbers would only slow it down. With QUICK=1 it is that of `cargo test`, which is slower to run, and quicker after an edit.
 BUILD = $(if $(QUICK),,CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/verify/optimise")
 CARGO_TEST = env $(BUILD) UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
