@@ -63,7 +63,8 @@ impl EventLog {
         let notices = [self.update_members(observations), self.close(observations, health, now)].concat();
         let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();
         // Causes before their effect.
-        let (outages, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.code.is_outage());
+        let (outages, others): (Vec<_>, Vec<_>) =
+            health.findings_and_notices().partition(|finding| finding.code.is_outage());
         events.extend(others.into_iter().chain(outages).filter_map(|finding| self.raise(finding, health, now)));
         events
     }
@@ -117,7 +118,7 @@ impl EventLog {
     /// Removes resolved findings, and returns the texts of their events.
     fn close(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<String> {
         let mut texts = Vec::new();
-        let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
+        let has = |key: Key| health.findings_and_notices().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
             let node = observations.nodes.iter().find(|node| Some(node.id.get()) == id);
             if code == FindingCode::CertificateExpiring && has((FindingCode::CertificateExpired, id)) {

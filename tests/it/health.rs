@@ -10,7 +10,6 @@ use crate::cluster::{
     Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANSFER_LOG, WallClock, poll_until, wait_until,
 };
 use crate::ext4::Ext4;
-use crate::storage::finding;
 
 /// A node, and the token to query it with.
 pub(crate) struct Observer<'a> {
@@ -385,8 +384,12 @@ async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_al
     cluster.add(&["--bootstrap", "--token-secret-file", &secret]).await;
     let open = cluster.join().await;
 
-    let notice = finding(&cluster.client, cluster.url(open), "access_settings_differ").await;
+    let notice = wait_until("/cluster has a notice", async || {
+        at(&cluster, open).json("/cluster").await["health"]["notices"].get(0).cloned()
+    })
+    .await;
     let text = notice["text"].as_str().expect("a text");
+    assert_eq!(notice["code"], "access_settings_differ");
     assert_eq!(notice["status"], "ok");
     cluster.nodes[0].wait_for_log(text).await;
     let is_shown = async || cluster.nodes[0].admin(&["status"]).await.contains(text).then_some(());

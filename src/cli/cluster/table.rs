@@ -49,7 +49,7 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 }
 
 fn summary(cluster: &ClusterBody) -> String {
-    let health = health::with_notices(cluster);
+    let health = health::of(cluster);
     let format = cluster.format.as_ref().filter(|format| format.is_outdated());
     let about = [health::headline(cluster)].into_iter().chain(format.map(ToString::to_string));
     let removal = "The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned();
