@@ -183,12 +183,23 @@ def test_a_request_whose_tokens_keep_expiring_in_transit_succeeds_with_a_fresh_o
 
 def test_all_publishes_share_the_backoff_of_a_failing_token_function(connect, guarded, monkeypatch):
     monkeypatch.setattr(_bearer, "backoff", lambda _: WAIT)
+    monkeypatch.setattr(_bearer, "BURST_GAP", WAIT)
     fetch = Mock(side_effect=OSError("the issuer is down"))
     client = connect(guarded.url, token=fetch)
     for number in range(20):
         with pytest.raises(UnavailableError, match="the issuer is down"):
             client.publish(f"room:{number}", 1, patience=0)
-    assert fetch.call_count == 2
+    assert fetch.call_count == 2 + _bearer.BACKOFF_SKIPS_MAX
+
+
+def test_an_occasional_publish_tries_a_failing_token_function_at_once(connect, guarded, topic, monkeypatch):
+    monkeypatch.setattr(_bearer, "backoff", lambda _: WAIT)
+    monkeypatch.setattr(_bearer, "BURST_GAP", 0)
+    client = connect(guarded.url, token=Mock(side_effect=[*[OSError] * 10, sign_token(SECRET, publish=topic)]))
+    for _ in range(10):
+        with pytest.raises(UnavailableError):
+            client.publish(topic, 1, patience=0)
+    assert client.publish(topic, 1, patience=0).seq == 1
 
 
 def test_a_failing_token_function_is_called_again_while_the_clock_is_frozen(guarded, topic, monkeypatch):

@@ -34,6 +34,12 @@ MISSING_SECONDS = 4.0
 # How often the function is called meanwhile, in seconds.
 MISSING_INTERVAL = 0.5
 
+# Calls of the application belong to one burst until they pause for this many seconds.
+BURST_GAP = 1.0
+
+# How many calls of a burst try a failing `token` function at once, since it may have recovered.
+BACKOFF_SKIPS_MAX = 2
+
 
 class RenewalLimit:
     """Spares the application's token route while new tokens don't help."""
@@ -57,6 +63,21 @@ class FetchBackoff:
         self._failure: UnavailableError | None = None
         self._retries = 0
         self.ends_at = -math.inf
+        self._skips = 0
+        self._burst_ends_at = -math.inf
+
+    def note_call(self) -> None:
+        """Records a new call of the application. The first calls of a burst skip the wait."""
+        now = time.monotonic()
+        if now > self._burst_ends_at:
+            self._skips = 0
+        self._burst_ends_at = now + BURST_GAP
+
+        if self._seconds_left and self._skips < BACKOFF_SKIPS_MAX:
+            self._skips += 1
+            # The extra fetch must not lengthen the backoff.
+            self._retries -= 1
+            self.ends_at = -math.inf
 
     def admit(self) -> None:
         """Repeats the last failure during a wait. Otherwise starts the next wait, since the fetch may hang."""

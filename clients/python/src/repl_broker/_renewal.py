@@ -54,6 +54,8 @@ class Renewal:
         # The end of the backoff that the next attempt waits for, after the `token` function has failed.
         self._backoff_end = -math.inf
 
+        token.backoff.note_call()
+
     async def prepare(self, request: Request, seconds: float, patience: Patience) -> None:
         """Gets the token for the next attempt."""
         needs_new_token = self._wants_new_token and (request.kind == "stream" or not self._is_limited)
