@@ -122,6 +122,12 @@ export const EXPIRY_GRACE_MS = 15_000
 /** How often the backoff doubles meanwhile. By default, a renewed token is then noticed within 3.2 s. */
 export const EXPIRY_DOUBLINGS_MAX = 4
 
+/** Calls of the application belong to one burst until they pause for this long. */
+export const BURST_GAP_MS = 1_000
+
+/** How many calls of a burst try a failing token route at once, since it may have recovered. */
+export const BACKOFF_SKIPS_MAX = 2
+
 // Publishing
 
 /** The size of a request, until one has timed out. */

@@ -1,4 +1,5 @@
 import type {Clock} from './clock.js'
+import {BACKOFF_SKIPS_MAX, BURST_GAP_MS} from './limits.js'
 
 /**
  * Why a token is requested. `first`: the client has no token, because the client is new or was idle. `expiring`: the
@@ -63,6 +64,8 @@ export interface TokenProvider {
    * `isFresh`: they neither inherit the token of earlier requests, nor leave theirs to later ones.
    */
   hold(isFresh?: boolean): () => void
+  /** Records a new call of the application, as `hold` does. The first calls of a burst skip the backoff. */
+  recordCall(): void
   /** The current token; `undefined` if the client uses none. Only for holders. */
   get(): Promise<string | undefined>
   /** Fetches the next token. The current one stays until then, and if that fails. */
@@ -103,6 +106,9 @@ export function createTokenProvider(
   /** How many fetches in a row have left the client without a token, and the error of the last. */
   let failures = 0
   let lastError: unknown
+  /** How many calls of the current burst have skipped the backoff, and when the burst ends. */
+  let skips = 0
+  let burstEndsAt = 0
   /** The token that is being fetched. */
   let pending: Promise<string> | undefined
   let resolve: (token: string) => void
@@ -177,7 +183,7 @@ export function createTokenProvider(
     currentGeneration: 0,
     holders: 0,
     hold(isFresh) {
-      if (isFresh) tokens.retryAt = 0
+      tokens.recordCall()
       if (!tokens.holders++ || isFresh) forget()
       return () => {
         tokens.holders--
@@ -186,6 +192,17 @@ export function createTokenProvider(
           reject(FETCH_CANCELLED)
         }
         if (!tokens.holders || isFresh) forget()
+      }
+    },
+    recordCall() {
+      if (clock.now() > burstEndsAt) skips = 0
+      burstEndsAt = clock.now() + BURST_GAP_MS
+
+      if (clock.now() < tokens.retryAt && skips < BACKOFF_SKIPS_MAX) {
+        skips++
+        // The extra fetch must not lengthen the backoff.
+        failures--
+        tokens.retryAt = 0
       }
     },
     async get() {
@@ -209,6 +226,7 @@ export function createTokenProvider(
       hasSeenJwt ||= JWT.test(next)
       reason = 'expiring'
       failures = 0
+      skips = 0
       tokens.retryAt = 0
       tokens.user = userOf(next)
       tokens.presumedUser = tokens.user

@@ -71,6 +71,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
         releaseToken = tokens.hold(true)
         stopListening = onWakeup(wakeUp)
       }
+      tokens.recordCall()
       if (tokens.isFetched) subscriber.generation = tokens.generation
       const streams = isSeparate ? createStreams(context, changed, refused) : shared
       subscribers.set(subscriber, streams)

@@ -84,6 +84,25 @@ describe('a failing token route', () => {
     expect(await world.measure(client.publish('chat', 1))).toBeLessThan(15_000 + ROUND_TRIP_MS)
   })
 
+  test.each(['publish', 'subscribe'])('is called at once for an occasional %s', async (call) => {
+    const {world, session, client} = await start(true)
+    for (let clicks = 0; clicks < 10; clicks++) {
+      await world.measure(expect(client.publish('chat', 1, {patienceMs: 0})).rejects.toThrow('503'))
+      await world.clock.advance(2_000)
+    }
+
+    session.user = 'ada'
+    const done = call === 'publish' ? client.publish('chat', 1) : client.subscribe('jobs', {from: 'earliest'}).ready
+    expect(await world.measure(done)).toBe(ROUND_TRIP_MS)
+  })
+
+  test('is called at once when the application repeats a failed call', async () => {
+    const {world, session, client} = await start(false)
+    await world.measure(expect(client.publish('chat', 1, {patienceMs: 500})).rejects.toThrow('503'))
+    session.user = 'ada'
+    expect(await world.measure(client.publish('chat', 1, {patienceMs: 0}))).toBe(ROUND_TRIP_MS)
+  })
+
   test("doesn't let the next user send what was published meanwhile", async () => {
     const {world, session, client} = await start(true)
     const results = Promise.allSettled([1, 2].map((value) => client.publish('chat', value)))
