@@ -122,6 +122,12 @@ export const EXPIRY_GRACE_MS = 15_000
 /** How often the backoff doubles meanwhile. By default, a renewed token is then noticed within 3.2 s. */
 export const EXPIRY_DOUBLINGS_MAX = 4
 
+/** Fraction of its lifetime after which a token is replaced. */
+export const RENEW_AFTER = 0.8
+
+/** Shortest time before a replacement. Prevents a busy loop with tokens that are always about to expire. */
+export const RENEW_MS_MIN = 1_000
+
 /** Calls of the application belong to one burst until they pause for this long. */
 export const BURST_GAP_MS = 1_000
 

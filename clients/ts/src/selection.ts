@@ -33,6 +33,20 @@ export type StartPosition =
       readonly group?: number
     }
 
+/** The members that any kind of start position may have. */
+interface StartFields {
+  readonly after?: Cursor
+  readonly last?: number
+  readonly isWindow?: boolean
+  readonly since?: Date
+  readonly group?: number
+}
+
+/** The members of a start position. `now` and `earliest` have none. */
+export function fieldsOf(from: StartPosition): StartFields {
+  return Object(from) as StartFields
+}
+
 /** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
 export function checkStartOptions(options: {readonly from?: StartPosition}): void {
   const names = /^(after|since|last|tail)$/
@@ -79,12 +93,7 @@ export function union(selections: readonly Selection[]): Selection {
 
 /** Builds an object with a value for each list of a selection. */
 export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof Selection, T> {
-  return {
-    topics: valueOf('topics'),
-    patterns: valueOf('patterns'),
-    presence: valueOf('presence'),
-    users: valueOf('users'),
-  }
+  return Object.fromEntries(LISTS.map((list) => [list, valueOf(list)])) as Record<keyof Selection, T>
 }
 
 /**
@@ -92,8 +101,9 @@ export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof
  * begins at the oldest, and each subscription skips what comes before its own.
  */
 export function startKey(from: StartPosition): string {
-  if (typeof from === 'object' && 'after' in from) return 'after'
-  if (typeof from === 'object' && 'since' in from) return `since ${from.group}`
+  const {after, since, group} = fieldsOf(from)
+  if (after) return 'after'
+  if (since) return `since ${group}`
   return JSON.stringify(from)
 }
 
@@ -103,7 +113,7 @@ export function startKey(from: StartPosition): string {
  * @throws {TypeError} A name or the start position is not what the types say.
  */
 export function streamPath({topics, patterns, presence, users}: Selection, from: StartPosition, user?: string): string {
-  const {after = from, last, since} = Object(from) as {after?: Cursor; last?: number; since?: Date}
+  const {after = from, last, since} = fieldsOf(from)
   const start = last === undefined ? {after: [since ? new Date(since).toJSON() : after]} : {tail: [`${last}`]}
   const query = {topic: topics, match: patterns, presence, user: users, as: user ? [`${user}`] : [], ...start}
   // One by one, since React Native's `URLSearchParams` takes no list of pairs.

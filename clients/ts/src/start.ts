@@ -13,7 +13,7 @@ import {
   TOLERANCE_MS,
 } from './limits.js'
 import type {Message} from './message.js'
-import type {StartPosition} from './selection.js'
+import {fieldsOf, type StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
 
 /** One reading of the cluster's clock. */
@@ -61,8 +61,8 @@ export interface Start {
  * @param delayMs How long ago the call was, if it was in another tab.
  */
 export function createStart({clock, states}: Context, {from, selection}: Subscriber, delayMs = 0): Start | undefined {
-  const isTail = typeof from === 'object' && 'last' in from && !from.isWindow
-  const since = typeof from === 'object' && 'since' in from && from.since
+  const {last, isWindow, since} = fieldsOf(from)
+  const isTail = last !== undefined && !isWindow
   if ((from !== 'now' && !isTail && !since) || !(selection.topics[0] || selection.patterns[0])) return undefined
 
   const calledAt = clock.now() - delayMs

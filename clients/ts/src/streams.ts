@@ -73,12 +73,7 @@ export function createStreams(
   const reconcile = (): void => {
     isScheduled = false
     for (const subscriber of added) assign(subscriber)
-    for (const stream of streams) {
-      if (stream.positions.all.size) continue
-      stream.close()
-      streams.delete(stream)
-      hasStreamChanged = true
-    }
+    for (const stream of streams) if (!stream.positions.all.size) disband(stream)
     if (hasStreamChanged) for (const subscriber of waiting) assign(subscriber)
     hasStreamChanged = false
     if (successor?.replaces.every(({positions}) => !positions.all.size)) dropSuccessor()
@@ -307,9 +302,8 @@ export function createStreams(
     },
     remove: detach,
     replace(change) {
-      if (change === 'refresh') wakeIfDenied()
       for (const stream of all()) {
-        if (change === 'refresh' && waitsForApplication(stream)) stream.wake(false)
+        if (change === 'refresh' && (denial.state || waitsForApplication(stream))) stream.wake(false)
         // A request that is still on its way might be refused for the rights of before.
         if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
         else stream.replace(stream.nextNodes)
@@ -324,11 +318,9 @@ export function createStreams(
       for (const stream of streams) if (networkChanged || stream.idleMs() > context.keepAliveMs) stream.replace()
     },
     close() {
-      for (const stream of all()) stream.close()
-      streams.clear()
+      for (const stream of all()) disband(stream)
       denial.clear()
-      if (cancelMergePause) resumeMerging()
-      successor = undefined
+      resumeMerging()
     },
   }
 }

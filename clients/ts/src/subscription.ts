@@ -6,7 +6,7 @@ import type {Gap, Message} from './message.js'
 import type {Needs} from './needs.js'
 import {createJoiner} from './parts.js'
 import {check} from './schema.js'
-import {checkStartOptions, streamPath, type Selection, type StartPosition} from './selection.js'
+import {checkStartOptions, fieldsOf, streamPath, type Selection, type StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import {onAbort} from './signal.js'
 import type {StateStore} from './state.js'
@@ -123,7 +123,7 @@ export function subscribe(
     },
     from,
     cursor: undefined,
-    after: typeof from === 'object' && 'after' in from ? from.after : undefined,
+    after: fieldsOf(from).after,
     message(message) {
       if (endReason) return
       states.received(message)

@@ -1,5 +1,5 @@
 import type {Clock} from './clock.js'
-import {BACKOFF_SKIPS_MAX, BURST_GAP_MS} from './limits.js'
+import {BACKOFF_SKIPS_MAX, BURST_GAP_MS, RENEW_AFTER, RENEW_MS_MIN} from './limits.js'
 
 /**
  * Why a token is requested. `first`: the client has no token, because the client is new or was idle. `expiring`: the
@@ -19,12 +19,6 @@ export type TokenChange = 'token' | 'refresh' | 'user'
 
 /** What a fetch is rejected with when the last holder releases the token. */
 export const FETCH_CANCELLED = new Error('the client is idle')
-
-/** Fraction of its lifetime after which a token is replaced. */
-const RENEW_AFTER = 0.8
-
-/** Shortest time before a replacement. Prevents a busy loop with tokens that are always about to expire. */
-const RENEW_MS_MIN = 1_000
 
 /** One line of ASCII that begins like neither HTML nor JSON. For `--auth-url`, a token need not be a JWT. */
 const TOKEN = /^(?![<{["])[ -~]*$/

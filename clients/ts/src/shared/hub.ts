@@ -3,7 +3,7 @@ import {UnavailableError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
 import {readTopicsOf} from '../needs.js'
 import {randomKey} from '../publish.js'
-import {union} from '../selection.js'
+import {fieldsOf, union} from '../selection.js'
 import {createStart, type Start} from '../start.js'
 import type {Subscriber} from '../subscriber.js'
 import {createPollableClock} from './pollable-clock.js'
@@ -23,7 +23,7 @@ export type Post = (tab: string, message: ToTab) => void
 interface Tab {
   readonly subscribers: Map<number, Subscriber>
   /** Events to send at the end of this tick. */
-  events: SubscriptionEvent[]
+  readonly events: SubscriptionEvent[]
   /** Requests that the tab has yet to reply to. */
   readonly pending: Map<number, {resolve: (value: never) => void; reject: (error: Error) => void}>
 }
@@ -122,17 +122,13 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   ): Subscriber => {
     const send = (what: SubscriptionEvent[1], value?: unknown): void => {
       if (tab.events.push([subscriptionId, what, value]) > 1) return
-      queueMicrotask(() => {
-        const events = tab.events
-        tab.events = []
-        post(name, {kind: 'events', hub, events})
-      })
+      queueMicrotask(() => post(name, {kind: 'events', hub, events: tab.events.splice(0)}))
     }
     const subscriber: Subscriber = {
       selection,
       from,
       cursor: undefined,
-      after: typeof from === 'object' && 'after' in from ? from.after : undefined,
+      after: fieldsOf(from).after,
       message: (message) => send('message', message),
       presence: (snapshot) => send('seen', snapshot),
       gap: (gap) => send('gap', gap),

@@ -1,4 +1,5 @@
 import {randomKey} from '../publish.js'
+import {onAbort} from '../signal.js'
 import {createHub, tabLock} from './hub.js'
 import type {ToHub, ToTab} from './protocol.js'
 import type {HubTransport} from './remote.js'
@@ -103,7 +104,7 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
   for (const event of ['resume', 'pageshow']) {
     addEventListener?.(event, () => void (session.signal.aborted && start()), options)
   }
-  closed.addEventListener('abort', stop)
+  onAbort(closed, stop)
   void start()
 }
 
@@ -124,6 +125,6 @@ async function runHub(name: string, signal: AbortSignal): Promise<void> {
 function aborted(signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) resolve()
-    signal.addEventListener('abort', () => resolve())
+    onAbort(signal, () => resolve())
   })
 }
