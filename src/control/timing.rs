@@ -49,7 +49,7 @@ mod tests {
     fn our_clients_return_within_the_times_that_presence_allows() {
         let typescript = |name| constant(include_str!("../../clients/ts/src/context.ts"), name) / 1_000;
         let python_backoff =
-            constant(include_str!("../../clients/python/src/repl_broker/_session.py"), "\nBACKOFF_MAX = ");
+            constant(include_str!("../../clients/python/src/repl_broker/_backoff.py"), "\nBACKOFF_MAX = ");
         let python_keep_alive =
             constant(include_str!("../../clients/python/src/repl_broker/_client.py"), "keep_alive: float = ");
         assert!(typescript("backoffMaxMs = ").max(python_backoff) <= RETURN_SHORT.as_secs());
