@@ -7,6 +7,10 @@
 #   echo "REPL_TOKEN_SECRET=$(openssl rand -hex 32)" >>.env
 #   docker compose up --build
 #
+# For a token for the console, at http://localhost:7375/console:
+#
+#   docker compose exec repl /usr/local/bin/repl token create --admin
+#
 # tests/it/containers.rs runs a node with these settings and this health check. The file has not been run in containers.
 
 services:
@@ -22,6 +26,7 @@ services:
       # The first publish creates its topic.
       REPL_AUTO_CREATE: "true"
       # Docker forwards the port from the gateway of its network, so all clients would share the limits of one address.
+      # Trusting the gateway is safe only while `ports` binds to 127.0.0.1.
       REPL_TRUSTED_PROXY: 172.16.0.0/12,192.168.0.0/16
     # For browsers on other machines, put a proxy with TLS in front (docs/reverse-proxy.md), and change the URLs with `localhost`.
     ports: ["127.0.0.1:7375:7375"]
