@@ -80,9 +80,11 @@ export function createRenewal(
       if (!tokens.isFetched || !isAboutToken(error)) return false
 
       const problem = error.response?.isBroker ? error.response.problem : undefined
-      const isInvalid = problem?.['code'] === 'invalid-token'
+      const code = problem?.['code']
+      const isInvalid = code === 'invalid-token'
       const group = isInvalid ? 'invalid-token' : method
-      const key = isInvalid ? group : keyOf?.()
+      // Tokens that were fetched for a gateway don't use up those that the broker may demand for the same request.
+      const key = isInvalid ? group : keyOf && `${keyOf()} ${code}`
       next = {group, key, endsAt: clock.now() + RENEWAL_WINDOW_MS}
 
       for (const old of renewals) if (old.endsAt <= clock.now()) renewals.delete(old)

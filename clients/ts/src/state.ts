@@ -77,7 +77,6 @@ export function createStateStore(clock: Clock): StateStore {
       if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
       if ('error' in current) states.retries++
       states.state = next
-      states.hasMetBroker ||= 'url' in next
       if ('url' in next) states.denial = undefined
       else if (next.kind === 'denied' && next.isRetrying) states.denial = next.error
       for (const listener of listeners) runCallback(() => listener(next))

@@ -164,6 +164,7 @@ export function openStream(
         if (!hasOpened) {
           attempts = 0
           stream.isRejected = false
+          context.states.hasMetBroker = true
           if (needs && hasNewTopic) needs.expectsRejection = false
           owner.opened(stream)
           isTooLate = !locateStarts(context, stream.positions.unsettled, sample, requested)

@@ -227,6 +227,7 @@ export function createHubTransport(
       else if (message.kind === 'state') {
         // How far the broker's clock is ahead of this machine's.
         states.aheadMs = message.aheadMs ?? 0
+        states.hasMetBroker ||= 'url' in message.state
         states.set(unpackState(message.state))
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
       } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))

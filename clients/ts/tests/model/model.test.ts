@@ -45,6 +45,13 @@ test('the client keeps its invariants with every feature and fault', {timeout: 0
     ).toEqual([])
 })
 
+test.each([
+  ['a proxy that answers 401 ends no subscription once another stream has reached the broker', 12821],
+  ["a firewall's rejections don't deny a publish the token that it needs", 5421],
+])('%s', async (_, seed) => {
+  expect([...(await search(library, seed, 1)).failures.keys()]).toEqual([])
+})
+
 test('a seed repeats its run exactly', async () => {
   for (let seed = 1; seed <= 10; seed++) expect(await trace(library, seed)).toBe(await trace(library, seed))
 })
