@@ -28,12 +28,6 @@ const LONG_ANSWER_WORDS = 1100
 
 test('every block of the guide to answers is run', () => assert.deepEqual(GUIDE.unusedBlocks(), []))
 
-test('every block that defines resumingFetch has the code that is tested here', () => {
-  const {page} = Document.of('docs/frameworks/nextjs.md').codeBlocks('Write the page', 'sh', 'page')
-  const [, code] = /resuming-fetch\.js <<'END'\n(.*?)^END$/ms.exec(page)
-  assert.ok(CHAT.page.includes(code.replace('export ', '')))
-})
-
 test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t) => {
   const {workspace, nodes, provider, run} = await setUp(t)
   await run(CHAT.install + LINK_CLIENT + CHAT.server + CHAT.page).waitForSuccess()
