@@ -42,7 +42,7 @@ const TOUR = {
   ...MESSAGES.codeBlocks('Repeat a publish safely', 'sh', 'repeat'),
   ...MESSAGES.codeBlocks('Batches and history', 'sh', 'batch'),
   ...MESSAGES.codeBlocks('Many topics at once', 'sh', 'many'),
-  ...MESSAGES.codeBlocks('From a shell', 'sh', 'program', 'context', 'copy'),
+  ...MESSAGES.codeBlocks('From a shell', 'sh', 'program', 'copy'),
   ...MESSAGES.codeBlocks('Compression', 'sh', 'compressedStream', 'compressedPage'),
   ...MESSAGES.codeBlocks('Messages', 'json', 'message'),
   ...MESSAGES.codeBlocks('End a topic', 'sh', 'end'), // A final message closes it.
@@ -316,7 +316,6 @@ test('the commands to publish and subscribe do what their page says', async (t) 
   const result = await terminal.run(TOUR.program)
   assert.match(result, /hello.*from the command line.*100/s)
   assert.equal((await node.get('/topics/hello')).messages, 4 + 1 + 100)
-  assert.match(await terminal.run(adapt(TOUR.context)), /hello/)
 
   assert.match(await terminal.run(adapt(TOUR.end)), /"end":true}\n\nevent: repl.end\nid: .*\ndata: {"topic":"answers:1"}/)
   assert.match(await terminal.run(TOUR.policy), /orders:7\t1\t.*\t1 message, 16MiB, 365d, expires after 90d/)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 
-import {Document} from '../browser/support/document.js'
+import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
@@ -17,7 +17,8 @@ const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Java: NO_JAVA, Rub
 const LONG = 'Grüße '.repeat(7_000)
 
 const GUIDE = Document.of('docs/backends.md')
-const SETUP = GUIDE.codeBlocks('A broker and a page', 'sh', 'broker', 'page')
+const SETUP = GUIDE.codeBlocks('Start a broker', 'sh', 'broker')
+const LIVE_PAGE = Document.of('README.md').codeBlocks('A live page', 'sh', 'serve', 'publish')
 const GENERATED = GUIDE.codeBlocks('A generated client', 'sh', 'program')
 
 for (const [language, missing] of Object.entries(LANGUAGES)) {
@@ -57,7 +58,8 @@ test('every block of the guide for backends has a test', () => {
 async function setUp(t) {
   const workspace = await Workspace.create(t)
   await workspace.startBroker(SETUP.broker)
-  return {workspace, page: await browse(t, await workspace.serve(SETUP.page))}
+  const url = await workspace.serve(substitute(LIVE_PAGE.serve, {'topic=hello': 'topic=news', '/tmp/live': 'live'}))
+  return {workspace, page: await browse(t, url)}
 }
 
 /**

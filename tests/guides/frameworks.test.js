@@ -11,6 +11,27 @@ const {NODE_24_BIN, NO_NODE_24, NO_KITS, NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_
 /** Each framework for PHP, and the reason to skip it. */
 const PHP = {Laravel: NO_LARAVEL, Symfony: NO_SYMFONY}
 
+/** Commands that roll one post back, and commit another. */
+const ROLL_BACK = {
+  Django: `.venv/bin/python manage.py shell -c '
+from django.db import transaction
+from live.models import add_post
+
+with transaction.atomic():
+    add_post("Rolled back")
+    transaction.set_rollback(True)
+add_post("Committed")'`,
+  FastAPI: `.venv/bin/python -c '
+from sqlalchemy.orm import Session
+from models import add_post, engine
+
+with Session(engine) as session:
+    add_post(session, "Rolled back")
+    session.rollback()
+    add_post(session, "Committed")
+    session.commit()'`,
+}
+
 const REACT = commandsOf('React', 'serve', 'publish')
 
 test('the guide for React makes a live page, whose types are right', {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
@@ -46,7 +67,7 @@ for (const name of WITH_SERVER) {
 }
 
 for (const name of WITH_OUTBOX) {
-  const {database, start, create, write, serve, rollBack} = commandsOf(name, 'serve')
+  const {database, start, create, write, serve} = commandsOf(name, 'serve')
 
   test(`the guide for ${name} makes a live page, which shows only what is committed`, {skip: skip || NO_SDKS || NO_POSTGRES, timeout}, async (t) => {
     const workspace = await Workspace.create(t)
@@ -58,7 +79,7 @@ for (const name of WITH_OUTBOX) {
       await Promise.all([page.waitForResponse((response) => response.status() === 204), send(page, 'Sent without a broker')])
       await workspace.startBroker(start)
     })
-    await workspace.runInTerminal(rollBack).waitForSuccess()
+    await workspace.runInTerminal(ROLL_BACK[name]).waitForSuccess()
     await page.getByText('Committed').waitFor()
     await page.getByRole('button', {name: 'Wave'}).click()
     await page.getByText('Somebody waves').waitFor()

@@ -3,11 +3,10 @@ import assert from 'node:assert/strict'
 import {Document, substitute} from '../browser/support/document.js'
 import {startWorkstation} from './support/machines.js'
 import {testInOwnNetwork} from './support/network.js'
-import {ENV, GUIDE, HOSTS, runOnAll, SETUP, startNodes, untilHealthy} from './support/production.js'
+import {ENV, HOSTS, runOnAll, SETUP, startNodes, untilHealthy} from './support/production.js'
 
 const BACKUPS = Document.of('docs/backups.md')
 const STEPS = {
-  ...GUIDE.codeBlocks('Back them up', 'sh', 'firstBackup'),
   ...BACKUPS.codeBlocks('Schedule backups', 'sh', 'schedule'),
   ...BACKUPS.codeBlocks('Restore a backup', 'sh', 'list', 'moveAside', 'restore', 'start'),
   ...BACKUPS.codeBlocks('Recover a data directory', 'sh', 'recover'),
@@ -29,7 +28,7 @@ testInOwnNetwork('the scheduled backups survive a week with lost volumes, restor
   const [first] = machines
   await workstation.run(SETUP.publish)
 
-  await first.run(STEPS.firstBackup + STEPS.schedule)
+  await first.run(`${STEPS.schedule}/etc/cron.daily/repl-backup`)
   assert.match(await first.run("run-parts --regex '^repl-backup$' /etc/cron.daily"), /saved 1 topic with 1 message/)
   await first.run(A_WEEK)
   assert.equal(await first.run('ls /var/backups/repl | wc -l'), '7\n')

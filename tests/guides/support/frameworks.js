@@ -27,15 +27,13 @@ export const WITH_SERVER = ['Svelte', 'Vue']
  */
 export function commandsOf(name, ...last) {
   const guide = Document.of(`docs/frameworks/${name.toLowerCase()}.md`)
-  const withOutbox = (block) => (WITH_OUTBOX.includes(name) ? [block] : [])
   const commands = {
-    ...guide.codeBlocks('Create a database', 'sh', ...withOutbox('database')),
+    ...guide.codeBlocks('Create a database', 'sh', ...(WITH_OUTBOX.includes(name) ? ['database'] : [])),
     ...guide.codeBlocks('Start a broker', 'sh', 'start'),
     ...guide.codeBlocks('Create the project', 'sh', 'create'),
     ...guide.codeBlocks('Write the server', 'sh', ...(WITH_SERVER.includes(name) ? ['server'] : [])),
     ...guide.codeBlocks('Write the page', 'sh', 'write'),
     ...guide.codeBlocks('Run it', 'sh', ...last),
-    ...guide.codeBlocks('Roll back', 'sh', ...withOutbox('rollBack')),
     ...guide.codeBlocks('Sign in with the session', 'sh', ...(SESSION_BLOCKS[name] ?? [])),
   }
   assert.deepEqual(guide.unusedBlocks(), [])
