@@ -16,9 +16,16 @@ need_program() {
   fi
 }
 
-need_client() {
-  [ -e "$root/clients/ts/dist/index.js" ] || (cd "$root/clients/ts" && npm ci --silent && npm run --silent build)
-}
+# Builds the TypeScript client if its build is missing, or older than its sources.
+need_client() (
+  cd "$root/clients/ts"
+  if [ -e dist/index.js ] && [ -z "$(find src ./*.json -newer dist/index.js)" ]; then
+    return
+  fi
+
+  [ node_modules/.package-lock.json -nt package-lock.json ] || npm ci --silent
+  npm run --silent build
+)
 
 # URLs of the three nodes of `repl dev`.
 brokers() {

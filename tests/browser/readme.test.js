@@ -242,6 +242,24 @@ test('the guides and the examples use the binary that is already built, and pref
   }
 })
 
+test('the examples build the client only if its build is missing or stale', async (t) => {
+  const terminal = new Shell(t)
+  const npmCalls = () => terminal.run(`(cd ../../examples/chat; . '${ROOT.pathname}examples/support.sh'; npm() { echo "$*"; }; need_client)`)
+  await terminal.run('mkdir -p examples/chat clients/ts/{src,dist,node_modules}; cd clients/ts')
+
+  await terminal.run('touch -d 2020-01-01 src/index.ts src package-lock.json')
+  assert.equal(await npmCalls(), 'ci --silent\nrun --silent build\n')
+
+  await terminal.run('touch -d 2020-01-02 node_modules/.package-lock.json dist/index.js')
+  assert.equal(await npmCalls(), '')
+
+  await terminal.run('touch src/index.ts')
+  assert.equal(await npmCalls(), 'run --silent build\n')
+
+  await terminal.run('touch package-lock.json')
+  assert.equal(await npmCalls(), 'ci --silent\nrun --silent build\n')
+})
+
 test('a development cluster has the policies of the settings file', {skip: skipWithout('openssl')}, async (t) => {
   const [port, terminal] = [await freePorts(3), shell(t)]
   writeFileSync(join(terminal.dir, 'repl.toml'), ONE_FILE.settings)
