@@ -6,23 +6,23 @@ import httpx
 
 from ._patience import Patience
 
-PIECE_BYTES = 16 * 1024
+CHUNK_BYTES = 16 * 1024
 
 
 class Body(httpx.SyncByteStream, httpx.AsyncByteStream):
-    """It is written in pieces, each with a timeout of its own, so a slow upload doesn't count as silence."""
+    """A body that is written in chunks. The write timeout applies to each, so a slow upload doesn't time out."""
 
     def __init__(self, content: bytes, patience: Patience) -> None:
         self.content = content
         self._patience = patience
 
     def __iter__(self) -> Iterator[bytes]:
-        for start in range(0, len(self.content), PIECE_BYTES):
-            # Nothing else stops the thread of a blocking call that has given up.
+        for start in range(0, len(self.content), CHUNK_BYTES):
+            # A blocking call that times out can't cancel its thread, so the upload has to stop itself.
             if self._patience.left <= 0:
                 raise TimeoutError
-            yield self.content[start : start + PIECE_BYTES]
+            yield self.content[start : start + CHUNK_BYTES]
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        for piece in self:
-            yield piece
+        for chunk in self:
+            yield chunk

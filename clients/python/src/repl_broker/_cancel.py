@@ -1,7 +1,7 @@
-"""Cancels a step of httpx so that it leaves nothing open.
+"""Cancels an httpx operation without leaking its connection.
 
-httpcore cleans up behind the shields of AnyIO, which `Task.cancel` ignores. Its pool then counts a connection as busy,
-and never closes it. So each step runs in a task of its own, which only a scope of AnyIO cancels.
+httpcore protects its cleanup with AnyIO's shields, which `Task.cancel` ignores. After an interrupted cleanup, the pool
+counts the connection as busy forever. So each operation runs in its own task, and is cancelled through an AnyIO scope.
 """
 
 import asyncio
@@ -14,18 +14,21 @@ T = TypeVar("T")
 
 
 class Step:
+    """One httpx operation: sending a request, or reading a chunk of its response."""
+
     def __init__(self) -> None:
-        self._outer, self._inner = anyio.CancelScope(), anyio.CancelScope()
+        self._cancel_scope = anyio.CancelScope()
+        self._shield_scope = anyio.CancelScope()
         self._connection: Any = None
 
     async def run(self, work: Callable[[], Awaitable[T]], undo: Callable[[T], Awaitable[None]] | None = None) -> T:
-        """`undo` gets a result that comes although the caller was cancelled."""
+        """Runs `work`. If it succeeds although the caller was cancelled, `undo` releases its result."""
         task = asyncio.create_task(self._run(work))
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
-            self._outer.cancel()
-            await outlast(task)
+            self._cancel_scope.cancel()
+            await wait_despite_cancellation(task)
             if not task.cancelled() and not task.exception() and undo:
                 for result in task.result():
                     await undo(result)
@@ -33,23 +36,25 @@ class Step:
         return task.result()[0]
 
     async def trace(self, event: str, info: Mapping[str, Any]) -> None:
-        """The extension `trace` of httpcore. It covers the moments at which nothing there owns a new connection."""
-        self._inner.shield = event.endswith(("connect_tcp.complete", "unix_socket.complete", "start_tls.complete"))
-        if self._inner.shield:
+        """httpcore's `trace` callback. It defers a cancellation while httpcore wouldn't close a new connection."""
+        self._shield_scope.shield = event.endswith(
+            ("connect_tcp.complete", "unix_socket.complete", "start_tls.complete")
+        )
+        if self._shield_scope.shield:
             self._connection = info["return_value"]
         elif event.endswith("start_tls.failed") and self._connection:
             with anyio.CancelScope(shield=True):
                 await self._connection.aclose()
 
     async def _run(self, work: Callable[[], Awaitable[T]]) -> list[T]:
-        """The result, unless the scope was cancelled."""
-        with self._outer, self._inner:
+        """Returns a list that holds the result, or an empty list if the scope was cancelled."""
+        with self._cancel_scope, self._shield_scope:
             return [await work()]
         return []
 
 
-async def outlast(task: asyncio.Future[Any]) -> asyncio.CancelledError | None:
-    """Waits for a task even if this one is cancelled meanwhile. Returns that cancellation."""
+async def wait_despite_cancellation(task: asyncio.Future[Any]) -> asyncio.CancelledError | None:
+    """Waits for a task even if the caller is cancelled meanwhile, and returns the caller's cancellation, if any."""
     cancellation = None
     # AnyIO, and thus Starlette, cancels a task again at each of its awaits.
     while not task.done():

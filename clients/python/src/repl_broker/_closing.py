@@ -8,7 +8,10 @@ from ._errors import closed
 
 
 class Closing:
-    """It needs no lock: a waiter registers and then checks the flag, and `close` sets the flag and then wakes."""
+    """Whether the client is closed, and who must be woken when it closes.
+
+    It needs no lock: a waiter registers and then checks the flag, and `close` sets the flag and then wakes.
+    """
 
     def __init__(self) -> None:
         self._is_closed = False
@@ -29,7 +32,7 @@ class Closing:
 
     @contextmanager
     def wakes(self, wake: Callable[[], object]) -> Iterator[None]:
-        """Calls `wake` if the client is closed before or during the block, whose error then becomes `closed`."""
+        """Calls `wake` if the client is closed before or during the block. `closed` then replaces the block's error."""
         self._waiters[wake] = os.getpid()
         try:
             if self._is_closed:

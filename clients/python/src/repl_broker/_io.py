@@ -19,7 +19,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar, cast
 import httpx
 
 from ._body import Body
-from ._cancel import Step, outlast
+from ._cancel import Step, wait_despite_cancellation
 from ._closing import Closing
 from ._connections import shut_down
 from ._httpcore import SENDER, reset_http2_stream
@@ -34,24 +34,24 @@ Undo: TypeAlias = Callable[[T], Awaitable[None]]
 
 
 class Signal(Protocol):
-    """Wakes the thread or task that has made it. Any thread may set it."""
+    """An event on which the thread or task that created it can wait. Any thread may set it."""
 
     @property
     def is_orphaned(self) -> bool:
-        """Whether its owner will never run again."""
+        """Whether the waiter will never run again, because its event loop is closed."""
 
     def set(self) -> None: ...
 
     async def wait(self, seconds: float) -> None:
-        """Waits until it is set, or for that many seconds, and clears it."""
+        """Waits until the signal is set or the time has passed, and then clears the signal."""
 
 
 class Background(Protocol):
     async def join(self, seconds: float | None = None) -> None:
-        """Waits until the work is done, or for that many seconds. It goes on either way."""
+        """Waits until the work is done or the time has passed. A timeout doesn't stop the work."""
 
     async def cancel(self) -> None:
-        """Ends a task. A thread goes on."""
+        """Cancels the work if it runs in an asyncio task. A thread can't be cancelled, and keeps running."""
 
 
 class IO(Protocol):
@@ -61,10 +61,10 @@ class IO(Protocol):
     def is_async(self) -> bool: ...
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
-        """Returns once the headers are there. Follows no redirect, which could turn a POST into a GET."""
+        """Sends a request, and waits for the headers. It follows no redirect, which could turn a POST into a GET."""
 
     def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
-        """Raises `closed` as soon as the client is closed."""
+        """Yields the body of a response. Raises the error `closed` as soon as the client is closed."""
 
     async def close(self, response: httpx.Response) -> None: ...
 
@@ -80,11 +80,11 @@ class IO(Protocol):
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
         """Raises `TimeoutError` if `work` takes longer, and `closed` as soon as the client is closed.
 
-        The timeouts of httpx limit only each step of a request. `undo` gets a result that comes too late.
+        httpx has timeouts only for the single steps of a request. If `work` succeeds too late, `undo` gets its result.
         """
 
     async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
-        """Completes `work` even if the task is cancelled meanwhile, which it raises afterwards. It may be restarted."""
+        """Completes `work`, and defers the caller's cancellation until then. `work` must be safe to restart."""
 
 
 class AsyncIO:
@@ -97,15 +97,20 @@ class AsyncIO:
         self.closing = Closing()
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
-        http, step = await self.pools.get(), Step()
+        http = await self.pools.get()
+        step = Step()
         request = _request(http, method, url, body, extensions={"trace": step.trace, SENDER: id(self.pools)}, **options)
+
         response = await step.run(lambda: http.send(request, stream=True, follow_redirects=False), self.close)
         self.pools.track(response)
         return response
 
     async def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
         chunks = response.aiter_bytes()
-        while (chunk := await self.within(math.inf, Step().run(lambda: anext(chunks, None)))) is not None:
+        while True:
+            chunk = await self.within(math.inf, Step().run(lambda: anext(chunks, None)))
+            if chunk is None:
+                return
             yield chunk
 
     async def close(self, response: httpx.Response) -> None:
@@ -126,7 +131,8 @@ class AsyncIO:
         return BackgroundTask(work)
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
-        loop, timeout = asyncio.get_running_loop(), asyncio.timeout(None if seconds == math.inf else seconds)
+        loop = asyncio.get_running_loop()
+        timeout = asyncio.timeout(None if seconds == math.inf else seconds)
 
         def expire() -> None:
             # The work may have ended meanwhile.
@@ -138,10 +144,14 @@ class AsyncIO:
                 return await work
 
     async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
-        cancellation = await outlast(task := asyncio.create_task(work()))
-        # `asyncio.run` cancels all tasks when it ends, but waits for this one.
-        while task.cancelled():
-            cancellation = await outlast(task := asyncio.create_task(work())) or cancellation
+        cancellation = None
+        while True:
+            task = asyncio.create_task(work())
+            cancellation = await wait_despite_cancellation(task) or cancellation
+            # When `asyncio.run` ends, it also cancels `task`. It still waits for the caller, so the work can restart.
+            if not task.cancelled():
+                break
+
         task.result()
         if cancellation:
             raise cancellation
@@ -149,7 +159,8 @@ class AsyncIO:
 
 class AsyncSignal:
     def __init__(self) -> None:
-        self._loop, self._event = asyncio.get_running_loop(), asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._event = asyncio.Event()
 
     @property
     def is_orphaned(self) -> bool:
@@ -175,7 +186,7 @@ class BackgroundTask:
         await asyncio.wait([self._task], timeout=seconds)
 
     async def cancel(self) -> None:
-        # A library may swallow a cancellation that coincides with one of its own.
+        # Cancel repeatedly, since a library may swallow a cancellation that coincides with one of its own.
         while self._task.cancel():
             await self.join(0.1)
 
@@ -205,6 +216,7 @@ class BlockingIO:
         self.closing.check()
         http = self.http
         request = _request(http, method, url, body, extensions={"trace": trace, SENDER: id(self.pools)}, **options)
+
         with ExitStack() as until_response:
             response = http.send(request, stream=True, follow_redirects=False)
             self.pools.connections.track(response)
@@ -241,9 +253,12 @@ class BlockingIO:
         return BackgroundThread(work)
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
-        # Python starts no threads while it exits.
-        if seconds > threading.TIMEOUT_MAX or not threading.main_thread().is_alive() or _is_in_logging_handler():
+        # The work runs in a helper thread, so that this thread can stop waiting. Python starts none while it exits.
+        is_unlimited = seconds > threading.TIMEOUT_MAX
+        is_exiting = not threading.main_thread().is_alive()
+        if is_unlimited or is_exiting or _is_in_logging_handler():
             return await work
+
         result: Future[T] = Future()
 
         async def complete() -> None:
@@ -318,7 +333,7 @@ def as_blocking(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
 
 
 async def as_async(items: Iterable[T]) -> AsyncGenerator[T, None]:
-    """The reverse of `as_blocking`. Closing it closes `items`, if they can be."""
+    """Wraps a blocking iterable in an async generator, which closes the iterable when it ends."""
     try:
         for item in items:
             yield item
@@ -331,13 +346,13 @@ def _request(
     http: httpx.Client | httpx.AsyncClient, method: str, url: str, body: Body | None, **options: object
 ) -> httpx.Request:
     request = http.build_request(method, url, content=body.content if body else None, **cast(Any, options))
-    # Only now, so that the request has a `Content-Length`, and hooks can read its `content`.
+    # The body is built from bytes first, so that the request has a `Content-Length`, and hooks can read its `content`.
     request.stream = body or request.stream
     return request
 
 
 def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
-    """Works from any thread, and does nothing if the loop is closed."""
+    """Schedules a callback from any thread. Does nothing if the loop is closed."""
     with suppress(RuntimeError):
         loop.call_soon_threadsafe(callback)
 
@@ -349,5 +364,5 @@ def _shut_down(response: httpx.Response) -> None:
 
 
 def _is_in_logging_handler() -> bool:
-    """Then this thread holds the handler's lock, for which another would wait as soon as httpx logs its request."""
+    """Whether this thread holds a logging handler's lock. A helper thread would deadlock on it when httpx logs."""
     return any(frame.f_code is logging.Handler.handle.__code__ for frame, _ in traceback.walk_stack(None))
