@@ -13,7 +13,7 @@ Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
 
 
 class Connections:
-    """Holds httpcore's network streams, for as long as their pool does. Threads may share it.
+    """Weak references to the network streams (sockets) that the client has used. Threads may share this object.
 
     Args:
         is_shared: Whether the application sends its own requests with the same httpx client.
@@ -44,6 +44,7 @@ class Connections:
         """Takes this client's connections out of their pools, and returns the streams for the caller to close."""
         streams = self.streams()
         pools = [pool for _, _, pool in find_pools(http)] + list(self._private_pools.values())
+
         # If a custom transport hides its pool, there is no telling which connections the application is using.
         if not pools:
             return [] if self._is_shared else streams

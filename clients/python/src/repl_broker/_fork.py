@@ -1,7 +1,7 @@
 """Makes an httpx client fit for use after a fork, or after gevent has patched the standard library.
 
-Processes that share a connection would read each other's responses. A greenlet that waits for a lock from before the
-patch stops all others, also the one that holds it. httpx has no public way to drop either and keep its settings.
+Processes that share a connection would read each other's responses. A greenlet that waits for an unpatched lock blocks
+all greenlets, including the lock's holder. httpx has no public way to replace connections and locks but keep settings.
 """
 
 import os
@@ -12,8 +12,8 @@ from typing import Any, NamedTuple, Self
 from ._httpcore import Pool, empty_copy, find_pools
 
 
-class Era(NamedTuple):
-    """Connections and locks are of no use in another one."""
+class Runtime(NamedTuple):
+    """The process id and the lock implementation. When either changes, existing connection pools are unusable."""
 
     process: int
     lock: object
@@ -23,11 +23,11 @@ class Era(NamedTuple):
         return cls(os.getpid(), threading.Lock)
 
 
-FIRST_ERA = Era.now()
+RUNTIME_AT_IMPORT = Runtime.now()
 
 
 def renew_pools(owner: object) -> bool:
-    """Gives a client or a transport, and all transports in it, empty pools. Returns whether it has found any."""
+    """Replaces all pools in an httpx client or transport with empty ones. Returns whether it has found any pool."""
     found = list(find_pools(owner))
     for transport, name, pool in found:
         setattr(transport, name, _emptied(pool))
@@ -35,9 +35,10 @@ def renew_pools(owner: object) -> bool:
 
 
 def _emptied(pool: Pool) -> object:
-    """A copy, since requests may be under way in the original."""
+    """Returns an empty copy of a pool. The original stays intact, since requests may still be using it."""
     pool = empty_copy(pool)
-    # A context from before gevent's patch can't wrap the sockets of today.
+
+    # An SSL context that was created before gevent's patch can't wrap gevent's sockets.
     context: Any = vars(pool).get("_ssl_context")
     if context and type(context) is ssl.SSLContext.__base__:
         context.__class__ = ssl.SSLContext

@@ -11,7 +11,7 @@ import httpx
 # This extension of a request identifies the client that has sent it.
 SENDER = "repl_broker.sender"
 
-# What a pool has besides its settings.
+# The attributes of an httpcore pool that hold its state rather than its settings.
 POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
 
 # The error code for a stream that is no longer needed (RFC 9113, section 7).
@@ -28,7 +28,9 @@ def find_pools(owner: object) -> Iterator[tuple[object, str, Pool]]:
     for name, member in list(getattr(owner, "__dict__", {}).items()):
         if isinstance(member, Pool):
             yield owner, name, member
-        for each in member.values() if isinstance(member, dict) else [member]:
+
+        children = member.values() if isinstance(member, dict) else [member]
+        for each in children:
             if isinstance(each, Transport):
                 yield from find_pools(each)
 

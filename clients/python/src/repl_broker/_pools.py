@@ -1,4 +1,4 @@
-"""Which httpx client may be used here: a connection belongs to the process, and to the event loop, that opened it."""
+"""Provides the httpx client for the current process and event loop, since connections can't be shared between them."""
 
 import asyncio
 import os
@@ -9,58 +9,72 @@ import httpx
 
 from ._connections import Connections, shut_down
 from ._errors import closed
-from ._fork import FIRST_ERA, Era, renew_pools
+from ._fork import RUNTIME_AT_IMPORT, Runtime, renew_pools
 
 # Each subscription holds a connection. With a limit, enough of them would starve all publishes.
 LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
 
-# Requests for this machine, with their token, never go to the proxy that the environment names.
+# Requests to localhost bypass the proxy in `http_proxy` and similar variables, which would see their tokens.
 DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
 
 
 class ProcessPools:
+    """The httpx client of a blocking client. It gets new connection pools after a fork or gevent's patch."""
+
     def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool) -> None:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
         self._is_shared = not close_http and not callable(self._source)
         self._http = self._source() if callable(self._source) else self._source
-        # The application may have made `http` long before this client.
-        self._era = Era.now() if callable(self._source) else FIRST_ERA
+        # The application may have created its httpx client before a fork or gevent's patch, and this client afterwards.
+        self._runtime = Runtime.now() if callable(self._source) else RUNTIME_AT_IMPORT
         self._is_used = False
         self.connections = Connections(is_shared=self._is_shared)
 
     def get(self) -> httpx.Client:
         if self._http.is_closed:
             raise closed()
-        if (era := Era.now()) != self._era:
-            http = self._source() if callable(self._source) else self._source
-            # A transport of the application's own may have connections that only it knows.
-            if not renew_pools(http) and http is self._source and self._is_used and era.process != self._era.process:
-                raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
-            self._http, self._era = http, era
-            self.connections = Connections(is_shared=self._is_shared)
+
+        runtime = Runtime.now()
+        if runtime != self._runtime:
+            self._renew(runtime)
+
         self._is_used = True
         return self.connections.isolate(self._http)
 
     def close(self) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
-        if self._era.process == os.getpid():
+        if self._runtime.process == os.getpid():
             streams = self.connections.detach(self._http, id(self)) if self._is_shared else self.connections.streams()
             for stream in streams:
                 shut_down(stream.get_extra_info("socket"))
                 stream.close()
+
         if not self._is_shared:
             self._http.close()
+
+    def _renew(self, runtime: Runtime) -> None:
+        http = self._source() if callable(self._source) else self._source
+        has_new_pools = renew_pools(http)
+
+        # A custom transport may hide its connections, which then can't be replaced.
+        is_inherited = http is self._source and self._is_used and runtime.process != self._runtime.process
+        if is_inherited and not has_new_pools:
+            raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
+
+        self._http = http
+        self._runtime = runtime
+        self.connections = Connections(is_shared=self._is_shared)
 
 
 class LoopPool(NamedTuple):
     http: httpx.AsyncClient
     connections: Connections
-    keeper: AsyncGenerator[None, None]
-    """A loop has no callback for its end. But it closes its generators then, and also those that are dropped."""
+    finalizer: AsyncGenerator[None, None]
+    """Closes the connections. An event loop has no shutdown hook, but closes async generators at its end or on drop."""
 
 
 class LoopPools:
-    """It needs no lock: an open loop's entry is added by that loop's thread alone."""
+    """The httpx client of each event loop. It needs no lock, since only a loop's own thread adds its entry."""
 
     def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool) -> None:
         self._source = http or _default_source()
@@ -68,19 +82,21 @@ class LoopPools:
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
         self._process = os.getpid()
-        # Closing these, as dropping them does, would disturb the loops of the parent process.
+        # Keeps the parent's pools alive after a fork. Dropping them would close them, and disturb the parent's loops.
         self._inherited: list[LoopPool] = []
 
     async def get(self) -> httpx.AsyncClient:
         if self._is_closed:
             raise closed()
-        self._leave_parent()
+        self._reset_after_fork()
+
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
             http = self._for_new_loop()
             connections = Connections(is_shared=self._is_shared)
-            pool = self._pools[loop] = LoopPool(http, connections, self._keep(loop, http, connections))
-            await anext(pool.keeper)
+            pool = self._pools[loop] = LoopPool(http, connections, self._close_with_loop(loop, http, connections))
+            await anext(pool.finalizer)
+
         if pool.http.is_closed:
             raise closed()
         return pool.connections.isolate(pool.http)
@@ -92,15 +108,17 @@ class LoopPools:
 
     async def close(self) -> None:
         self._is_closed = True
-        self._leave_parent()
+        self._reset_after_fork()
+
         pool = self._pools.get(asyncio.get_running_loop())
         self._pools.clear()
         if pool:
-            await pool.keeper.aclose()
+            await pool.finalizer.aclose()
+
         if not self._is_shared and not callable(self._source):
             await self._source.aclose()
 
-    def _leave_parent(self) -> None:
+    def _reset_after_fork(self) -> None:
         if self._process != os.getpid():
             self._process = os.getpid()
             if callable(self._source) or renew_pools(self._source):
@@ -112,25 +130,27 @@ class LoopPools:
             if any(pool.connections.streams() for pool in self._pools.copy().values()):
                 raise RuntimeError("`http` has the connections of another event loop: pass a function that makes one")
             return self._source
-        # If a loop was closed without its generators, only the garbage collector can close its connections.
+
+        # If a loop was closed without `shutdown_asyncgens`, leave its connections to the garbage collector.
         for loop in self._pools.copy():
             if loop.is_closed():
                 self._pools.pop(loop, None)
         return self._source()
 
-    async def _keep(
+    async def _close_with_loop(
         self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: Connections
     ) -> AsyncGenerator[None, None]:
         try:
             yield
         finally:
             # The application's own `http` stays open for the next loop.
-            for resource in [http] if callable(self._source) else connections.detach(http, id(self)):
+            resources = [http] if callable(self._source) else connections.detach(http, id(self))
+            for resource in resources:
                 await resource.aclose()
             self._pools.pop(loop, None)
 
 
 def _default_source() -> Callable[[], httpx.AsyncClient]:
-    # Loading the certificates takes much longer than a publish, and a loop may last for only one.
+    # All loops share one SSL context: loading certificates is slow, and a loop may exist for a single publish.
     context = httpx.create_ssl_context()
     return lambda: httpx.AsyncClient(limits=LIMITS, mounts=DIRECT, verify=context)
