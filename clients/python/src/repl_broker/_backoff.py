@@ -2,7 +2,7 @@
 
 import random
 
-# Bounds of the random wait after the first failure and after many, in seconds. It doubles in between.
+# The longest wait after the first failure, and the cap up to which it doubles with each further one, in seconds.
 BACKOFF_MIN = 0.2
 BACKOFF_MAX = 15.0
 

@@ -1,4 +1,4 @@
-"""One error for each reason to act, and which of them a response means."""
+"""The client's error classes, and the conversion of HTTP responses into them."""
 
 import json
 import re
@@ -14,7 +14,7 @@ import httpx
 # Request timeout, too early, too many requests.
 RETRYABLE_STATUSES = {408, 425, 429}
 
-# Only the broker's problem documents have a `type` that begins so.
+# The prefix of the `type` field in the broker's problem documents.
 PROBLEM_TYPE = "urn:repl:problem:"
 
 # The codes of docs/reference/problems.md. They identify the errors of a test double, which may have no `type`.
@@ -63,22 +63,26 @@ class UnavailableError(ReplError):
 
 def failure_of(response: httpx.Response, body: str) -> UnavailableError:
     """The error for a response that is not a success. It is temporary until the retry policy says otherwise."""
-    status, problem = response.status_code, _problem(body)
+    status = response.status_code
+    problem = _problem(body)
     code = _code(status, problem)
+
     if is_from_broker(problem):
         detail = str(problem.get("detail", response.reason_phrase))
     else:
-        code, detail = code if is_temporary(status) else "not-a-broker", not_a_broker(response).detail
+        detail = not_a_broker(response).detail
+        if not is_temporary(status):
+            code = "not-a-broker"
     return UnavailableError(code, detail, status, problem, _retry_after(response))
 
 
 def refusal_of(failure: UnavailableError) -> RefusedError:
-    """The error for a response that is final."""
+    """Converts a failure into the error that the application gets when a retry can't help."""
     return RefusedError(_code(failure.status, failure.problem), failure.detail, failure.status, failure.problem)
 
 
 def broker_refusal(status: int, code: str, detail: str, **members: object) -> RefusedError:
-    """What every node would answer to a request that the client therefore doesn't send."""
+    """Imitates the broker's error for a request that the client doesn't send, because every node would reject it."""
     problem = {"type": PROBLEM_TYPE + code, "status": status, "code": code, "detail": detail, **members}
     return RefusedError(code, detail, status, problem)
 
@@ -88,7 +92,7 @@ def closed() -> ReplError:
 
 
 def not_a_broker(response: httpx.Response) -> UnavailableError:
-    """It quotes no body, which may echo the request's token."""
+    """The error for a response from something other than a broker. It omits the body, which may echo the token."""
     status = response.status_code
     return UnavailableError("not-a-broker", f"{host_of(response.url)}: status {status}, not from a broker", status)
 
@@ -106,7 +110,7 @@ def has_broker_type(problem: Mapping[str, Any]) -> bool:
 
 
 def host_of(url: httpx.URL | str) -> str:
-    """With the port, and without a password."""
+    """The host and port of a URL, without its credentials."""
     return httpx.URL(url).netloc.decode()
 
 
@@ -122,7 +126,7 @@ def _problem(body: str) -> dict[str, Any]:
 
 
 def _retry_after(response: httpx.Response) -> float:
-    """The header holds seconds or a date."""
+    """The delay in `Retry-After`, which may be seconds or a date. Returns 0 if the header is missing or invalid."""
     value = response.headers.get("Retry-After", "")
     try:
         return float(value) if value.isdecimal() else max(0, parsedate_to_datetime(value).timestamp() - time.time())

@@ -1,4 +1,4 @@
-"""One request and its response, of which the client reads no more than the broker could have sent."""
+"""Sends one request, and reads its response up to a size limit."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -12,7 +12,7 @@ from ._errors import broker_refusal, failure_of, not_a_broker
 from ._io import IO
 from ._patience import Patience
 
-# No problem document is larger, and an error page may never end.
+# How much of an error response is read. The broker's errors are smaller, but a proxy's error page may be endless.
 PROBLEM_BYTES_MAX = 256 * 1024
 
 # More than the largest response of the broker.
@@ -21,13 +21,13 @@ SUCCESS_BYTES_MAX = 64 * 1024 * 1024
 # The limit of both the broker and httpx.
 URL_BYTES_MAX = 64 * 1024
 
-# A shorter token is no secret, and may well be a word of the text.
+# A shorter token is not redacted from errors: it is no real secret, and could match an ordinary word.
 SECRET_CHARS_MIN = 16
 
 T = TypeVar("T")
 
 Reader: TypeAlias = Callable[[Any], T]
-"""Takes the JSON of a success. It may fail in any way if that lacks the shape that the broker gives it."""
+"""Converts the JSON of a successful response. It raises if the JSON lacks the fields that the broker sends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     content: bytes = b""
     is_batch: bool = False
-    """Whether the client has formed it from separate calls, and may therefore split it."""
+    """Whether the client has combined separate calls in this request, and may therefore split it."""
 
     @property
     def target(self) -> str:
@@ -51,13 +51,13 @@ class Request:
 
     @property
     def name(self) -> str:
-        """What it asks for. A stream that resumes, or a publish of other messages, has the same name."""
+        """Identifies the request across retries. It ignores a stream's cursor and the body of a publish."""
         return f"{self.method} {self.path} {self.query.get('topic')} {self.query.get('match')}"
 
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """Its methods raise an `UnavailableError` for any other response than the one they want."""
+    """One attempt at one node. Its methods raise an `UnavailableError` for an error or an unexpected response."""
 
     io: IO
     url: str
@@ -66,7 +66,7 @@ class Exchange:
     timeout: httpx.Timeout
 
     async def fetch(self, request: Request, read: Reader[T]) -> T:
-        """Returns what `read` makes of a success. A 204 counts as `None`."""
+        """Sends a request, and converts its JSON response with `read`. For a 204, `read` gets `None`."""
         response = await self._send(request)
         text = await self._read_object(response, SUCCESS_BYTES_MAX)
         try:
@@ -93,20 +93,23 @@ class Exchange:
                 raise
             detail = "A URL is limited to 64 KiB. To follow more topics than fit, use a pattern, or several streams."
             raise broker_refusal(414, "url-too-long", detail) from None
+
         if response.is_success:
             return response
         text = (await self._read_object(response, PROBLEM_BYTES_MAX)).decode(errors="replace")
         raise failure_of(response, without_token(text, self.token))
 
     async def _read_object(self, response: httpx.Response, bytes_max: int) -> bytearray:
-        """Reads and closes a response. Returns no bytes as soon as it can't be a JSON object of at most this size."""
-        body, has_begun = bytearray(), False
+        """Reads and closes a response. Returns no bytes if the body exceeds `bytes_max` or doesn't begin with `{`."""
+        body = bytearray()
+        has_begun = False
         try:
             async for chunk in self.io.chunks(response):
                 if self.patience.left <= 0:
                     raise TimeoutError
                 if len(body) + len(chunk) > bytes_max:
                     return bytearray()
+
                 if not has_begun and (start := chunk.lstrip()):
                     if not start.startswith(b"{"):
                         return bytearray()
@@ -118,5 +121,5 @@ class Exchange:
 
 
 def without_token(text: str, token: str) -> str:
-    """A proxy may echo the request."""
+    """Redacts the token from an error text, in case a proxy has echoed the request."""
     return text.replace(token, "***") if len(token) >= SECRET_CHARS_MIN else text

@@ -1,25 +1,26 @@
-"""How long a call may take."""
+"""The retry timeout of a call, which the API calls `patience`."""
 
 import math
 import time
 
 
 class DefaultPatience(float):
-    """Seconds of patience that the caller has not chosen. Waiting for the publish rate doesn't use them up."""
+    """Marks a retry timeout as the default. Unlike an explicit one, it restarts after a wait for the rate limit."""
 
 
 class Stopwatch:
     def __init__(self) -> None:
-        self._started = time.monotonic(), time.time()
+        self._monotonic_start = time.monotonic()
+        self._wall_start = time.time()
 
     @property
     def age(self) -> float:
-        """Seconds since the start. One clock stands still while the machine sleeps, and the other may be set back."""
-        return max(time.monotonic() - self._started[0], time.time() - self._started[1])
+        """Seconds since the start. The monotonic clock stops during a suspend, and the wall clock may be set back."""
+        return max(time.monotonic() - self._monotonic_start, time.time() - self._wall_start)
 
 
 class Patience:
-    """Runs from now on. With zero seconds there is one attempt, which only the client's `timeout` limits."""
+    """A retry timeout that starts now. Zero seconds allow one attempt, which only the client's `timeout` limits."""
 
     def __init__(self, seconds: float = math.inf) -> None:
         self.allows_retries = seconds > 0
@@ -31,11 +32,11 @@ class Patience:
         return self._age_max - self._stopwatch.age
 
     @property
-    def share(self) -> float:
-        """How long a node may be silent: one that hangs gets half of all, and the next two a quarter each."""
+    def per_node(self) -> float:
+        """How long to wait for one silent node: half of the retry timeout for the first, then a quarter each."""
         return max(self.left / 2, self._seconds / 4)
 
-    def excuse(self, wait: float) -> None:
-        """A default begins anew after a wait for the publish rate."""
+    def extend_for_rate_limit(self, wait: float) -> None:
+        """Restarts a default retry timeout after a wait that `--max-publish-rate` imposes."""
         if isinstance(self._seconds, DefaultPatience):
             self._age_max = self._stopwatch.age + wait + self._seconds

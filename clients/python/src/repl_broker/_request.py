@@ -24,9 +24,10 @@ async def request(
     body: object = None,
     ignore: str | None = None,
 ) -> T:
-    """Returns what `read` makes of the response. A refusal with the code `ignore` counts as a 204."""
+    """Sends a request with retries, and converts its response with `read`. The error code `ignore` counts as a 204."""
     content = b"" if body is None else compact(body).encode()
     headers = {"Content-Type": "application/json"} if content else {}
+
     attempts = Attempts(session)
     try:
         while True:
@@ -45,5 +46,5 @@ def no_content(body: object) -> None:
 
 
 def segment(text: str) -> str:
-    """A text as one segment of a path, even if it is `..`."""
+    """Percent-encodes a text as one path segment. Dots are encoded too, so that `..` stays in the URL."""
     return quote(text, safe=":").replace(".", "%2E")

@@ -6,12 +6,14 @@ from typing import Literal
 
 from ._errors import UnavailableError, is_from_broker, is_temporary
 
-# No proxy has a lower limit. Its 413 or 414 for a smaller request is a rejection like any other.
+# Every proxy accepts a request of this size. A 413 or 414 for a smaller one is treated like any other rejection.
 REQUEST_BYTES_SAFE = 1_024
 
-# An intermediary's rejection is final when probes have confirmed it this often. The last time needs several probes,
-# since a balancer may alternate between a router that works and one that doesn't.
-REJECTIONS_MAX, FINAL_PROBES = 3, 2
+# A proxy's or firewall's rejection is final after this many attempts, each followed by a probe that reached the broker.
+REJECTIONS_MAX = 3
+
+# The last rejection needs this many probes, since a load balancer may alternate between a working and a broken router.
+FINAL_PROBES = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +24,7 @@ class Decision:
     """Whether the client's other requests avoid the address too."""
     new_token: bool = False
     wait: float = 0
-    """The fewest seconds before this request goes to this address again."""
+    """The minimum delay before the request is sent to the same address again, in seconds."""
 
 
 def decide(
@@ -45,26 +47,32 @@ def decide(
         rejections: How many earlier rejections of this request a probe has confirmed.
         backoff_max: Limits the `Retry-After` of an intermediary, which may name an hour for a fault of seconds.
     """
-    status, is_brokers = failure.status, is_from_broker(failure.problem)
-    wait = failure.retry_after if is_brokers or status is None else min(failure.retry_after, backoff_max)
+    status = failure.status
+    is_broker_error = is_from_broker(failure.problem)
+    wait = failure.retry_after if is_broker_error or status is None else min(failure.retry_after, backoff_max)
     new_token = can_renew and is_about_token(failure)
     split_or_fail = Decision("split" if is_batch else "fail")
     renew_or_fail = Decision("renew", new_token=True) if new_token else Decision("fail")
 
-    if is_brokers and failure.code.endswith("-full") and failure.code != "tickets-full":
+    if is_broker_error and failure.code.endswith("-full") and failure.code != "tickets-full":
         return Decision("fail")
     if status is None or status < 400 or is_temporary(status):
         # A rate limit, the lack of a token and the end of one stream don't show that the node fails other requests.
-        return Decision("retry", failover=status != 429 and failure.code not in ("no-way", "ended"), wait=wait)
-    if is_brokers:
+        is_node_at_fault = status != 429 and failure.code not in ("no-way", "ended")
+        return Decision("retry", failover=is_node_at_fault, wait=wait)
+    if is_broker_error:
         is_about_message = status == 413 or "line" in failure.problem
         return split_or_fail if is_about_message and not new_token else renew_or_fail
 
     # An intermediary has rejected the request.
     if status in (413, 414) and request_bytes > REQUEST_BYTES_SAFE:
         return split_or_fail
-    if not has_met_broker and (status == 401 or (probes and not probes[0])):
+
+    # If no request has ever reached the broker, the address or the credentials are probably wrong.
+    is_probe_blocked = bool(probes) and not probes[0]
+    if not has_met_broker and (status == 401 or is_probe_blocked):
         return renew_or_fail
+
     if not probes:
         return Decision("probe")
     if status != 401 and all(probes):
@@ -81,5 +89,5 @@ def is_about_token(failure: UnavailableError) -> bool:
 
 
 def is_expiry(failure: UnavailableError) -> bool:
-    """Whether the broker says that the token has expired. No code tells that, and this machine's clock may be wrong."""
+    """Whether the broker says that the token has expired. Expiry has no error code, and our clock may be wrong."""
     return failure.code == "invalid-token" and "has expired" in failure.detail

@@ -22,7 +22,7 @@ from ._patience import Patience
 from ._renewal import Renewal
 from ._retry import Decision, decide
 
-# 64 kbit/s.
+# The slowest upload that the timeouts allow for: 64 kbit/s.
 SLOWEST_LINK_BYTES_PER_SECOND = 8_000
 
 # After timeouts, a `token` function gets up to this many times the client's `timeout`.
@@ -31,7 +31,7 @@ TOKEN_TIMEOUTS_MAX = 3
 # Shows whether requests reach the broker. Gateways often exempt health checks such as `/livez` from their rules.
 PROBE = Request("GET", "/cursor", headers={"Cache-Control": "no-cache"})
 
-# These failures are temporary, but certainly have no effect.
+# After these temporary failures, nothing has been stored. `no-way` means that the `token` function has failed.
 CODES_WITHOUT_EFFECT = ("no-way", "publish-rate")
 
 T = TypeVar("T")
@@ -40,7 +40,7 @@ log = logging.getLogger("repl_broker")
 
 
 class Session:
-    """What the operations of a client share. It needs no lock: a race costs one more attempt, or one more token."""
+    """The state that a client's operations share. It needs no lock: a race costs only an extra attempt or token."""
 
     def __init__(
         self, io: IO, urls: Iterable[str], token: TokenSource, timeout: float, keep_alive: float, codec: Codec
@@ -77,7 +77,7 @@ class Nodes:
         return min(self._failed_at, key=self._failed_at.__getitem__)
 
     def choose_next(self, not_before: Mapping[str, float]) -> str:
-        """The node that one request may try first. A node that has failed is avoided for the longest backoff."""
+        """The node that a request can retry soonest, given its own delays. A failed node waits for `BACKOFF_MAX`."""
         return min(
             self._failed_at, key=lambda url: max(not_before.get(url, -math.inf), self._failed_at[url] + BACKOFF_MAX)
         )
@@ -87,7 +87,7 @@ class Nodes:
 
 
 class Attempts:
-    """The attempts at one operation, or at those of one queue, each in a block of its own:
+    """The retry state of one operation, or of one queue of publishes. Each attempt runs in an `async with` block:
 
         while True:
             await attempts.wait(patience)
@@ -102,80 +102,89 @@ class Attempts:
         self._session = session
         self._failure: UnavailableError | None = None
         self._failures = 0
-        # Doubles with each wait that was in vain, which may have been too short.
+        # Doubles after each timeout, in case the link or the `token` function is merely slow.
         self._timeout = session.timeout
         self._renewal = Renewal(session.io, session.token)
+        # The earliest time at which each node may be tried again.
         self._not_before: dict[str, float] = {}
         self._url = self._failed_url = session.nodes.choose()
         self._started_at = self._next_at = -math.inf
-        # Those of the latest attempt.
-        self._request, self._patience = PROBE, Patience()
-        # The address of each rejection of this request that a probe has confirmed.
+        # The request and the retry timeout of the latest attempt.
+        self._request = PROBE
+        self._patience = Patience()
+        # Where an intermediary has rejected this request although a probe got through, with one entry per rejection.
         self._rejections: list[str] = []
         self.had_no_effect = False
         """Whether the latest attempt has certainly changed nothing."""
 
     def check(self, patience: Patience) -> float:
-        """Returns the seconds until the next attempt. Raises the last failure if that is too late."""
+        """Returns the seconds until the next attempt. Raises the last failure if the retry timeout ends before then."""
         wait = max(0, self._next_at - time.monotonic())
         if self._failure and self._failure.code == "publish-rate":
-            patience.excuse(wait)
+            patience.extend_for_rate_limit(wait)
         if wait >= patience.left or (self._failure and not patience.allows_retries):
             raise self.failure
-        # A gateway that has never let the client through is believed.
+
+        # A gateway's `Retry-After` is normally capped. If it has never let a request through, take it literally.
         is_shut_out = not self._session.has_met_broker and self._url == self._failed_url
         if self._failure and is_shut_out and self._failure.retry_after > patience.left:
             raise self._failure
         return wait
 
     async def wait(self, patience: Patience) -> None:
-        """As `check`, and logs the retry and waits for it."""
+        """Logs a retry, and waits until it is due. Raises like `check`."""
         wait = self.check(patience)
         if self._failure:
             # A single failure is routine: a node is restarted, or a token expires.
             is_routine = self._failures == 1 and self._failure.code != "buffered"
-            by = f"{host_of(self._failed_url)}: " if is_from_broker(self._failure.problem) else ""
+            prefix = f"{host_of(self._failed_url)}: " if is_from_broker(self._failure.problem) else ""
             level = logging.INFO if is_routine else logging.WARNING
-            log.log(level, "%s%s; retrying in %.1f s", by, self._failure, wait)
+            log.log(level, "%s%s; retrying in %.1f s", prefix, self._failure, wait)
             await self._session.io.pause(wait)
 
     @property
     def failure(self) -> UnavailableError:
-        """What is raised when patience runs out."""
+        """The error to raise when the retry timeout expires."""
         return self._failure or self.error("timeout", "no answer in time")
 
     @property
     def is_quick(self) -> bool:
-        """Whether this attempt could have taken twice as long."""
+        """Whether this attempt has taken less than half of the client's `timeout`."""
         return time.monotonic() - self._started_at < self._session.timeout / 2
 
     def error(self, code: str, detail: str, retry_after: float = 0) -> UnavailableError:
-        """Names the node of this attempt."""
+        """Creates an error whose message names the node of this attempt."""
         return UnavailableError(code, f"{host_of(self._url)}: {detail}", retry_after=retry_after)
 
     async def request(self, request: Request, patience: Patience, read: Reader[T]) -> T:
-        """Returns what `read` makes of a successful response. A 204 counts as `None`."""
+        """Makes one attempt, and converts its JSON response with `read`. For a 204, `read` gets `None`."""
         session = self._session
         await self._prepare(request, patience)
-        # Buffers and proxies take a body at once, and hide how slowly it travels on.
-        upload = min(len(request.content) / SLOWEST_LINK_BYTES_PER_SECOND, self._timeout)
-        # With no other node to try, leaving a slow one would only begin the wait anew.
-        share = patience.share if len(session.nodes) > 1 else max(patience.share, patience.left)
-        silence = httpx.Timeout(min(session.timeout + upload, share), connect=min(session.timeout, share))
-        result = await session.io.within(patience.left, self._exchange(patience, silence).fetch(request, read))
+
+        # Buffers and proxies accept a body at once, so a slow upload looks like a slow response. Allow time for it.
+        upload_seconds = min(len(request.content) / SLOWEST_LINK_BYTES_PER_SECOND, self._timeout)
+        # A single node gets all remaining time, since a retry would only wait for the same node again.
+        limit = patience.per_node if len(session.nodes) > 1 else max(patience.per_node, patience.left)
+        timeout = httpx.Timeout(min(session.timeout + upload_seconds, limit), connect=min(session.timeout, limit))
+
+        result = await session.io.within(patience.left, self._exchange(patience, timeout).fetch(request, read))
         session.has_met_broker = True
         return result
 
     async def open_stream(self, request: Request, silence: float) -> httpx.Response:
-        """Returns a stream of events, which the caller reads and closes. It may pause for `silence` seconds."""
-        io, step, for_headers = self._session.io, self._session.timeout, min(self._timeout, silence)
+        """Opens an event stream, which the caller reads and closes. A read times out after `silence` seconds."""
+        io = self._session.io
+        step_timeout = self._session.timeout
+        header_timeout = min(self._timeout, silence)
         await self._prepare(request, Patience())
-        # The steps before the headers are connecting, the handshake of TLS, and sending.
-        patience = Patience(3 * step + for_headers)
-        exchange = self._exchange(patience, httpx.Timeout(step, read=for_headers))
+
+        # Three steps precede the wait for the headers: connecting, the TLS handshake, and sending the request.
+        patience = Patience(3 * step_timeout + header_timeout)
+        exchange = self._exchange(patience, httpx.Timeout(step_timeout, read=header_timeout))
         response = await io.within(patience.left, exchange.open_stream(request), io.close)
         self._session.round_trip = time.monotonic() - self._started_at
-        # httpcore looks it up anew for the body.
+
+        # httpcore looks up the read timeout again when it starts to read the body.
         response.request.extensions["timeout"]["read"] = silence
         return response
 
@@ -183,6 +192,7 @@ class Attempts:
         """Whether a request with the address and the token of this attempt reaches the broker in time."""
         if seconds <= 0:
             return False
+
         exchange = self._exchange(Patience(seconds), httpx.Timeout(seconds))
         try:
             await self._session.io.within(seconds, exchange.fetch(PROBE, lambda body: body["cursor"]))
@@ -191,12 +201,15 @@ class Attempts:
                 return False
         except (httpx.RequestError, TimeoutError):
             return False
+
         self._session.has_met_broker = True
         return True
 
     def made_progress(self) -> None:
-        """The next failure counts as the first."""
-        self._failure, self._failures, self._timeout = None, 0, self._session.timeout
+        """Resets the backoff, so that the next failure counts as the first."""
+        self._failure = None
+        self._failures = 0
+        self._timeout = self._session.timeout
         self._rejections = []
         self._renewal.reset()
 
@@ -209,7 +222,8 @@ class Attempts:
         self._renewal.discard()
 
     async def __aenter__(self) -> None:
-        self._started_at, self.had_no_effect = time.monotonic(), False
+        self._started_at = time.monotonic()
+        self.had_no_effect = False
 
     async def __aexit__(self, _type: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
         match error:
@@ -221,7 +235,7 @@ class Attempts:
                 failure.__cause__ = error
                 await self._handle(failure)
             case TimeoutError():
-                # The time is up. An earlier failure says more, but must not claim that nothing was stored.
+                # An earlier failure explains more than this timeout, unless it wrongly implies that nothing was stored.
                 if self.failure.code in CODES_WITHOUT_EFFECT:
                     self._failure = None
                 self._back_off(self.failure, Decision("retry", failover=True))
@@ -232,21 +246,24 @@ class Attempts:
     async def _prepare(self, request: Request, patience: Patience) -> None:
         self._session.io.closing.check()
 
-        # The attempts of a queue go on with other calls.
+        # A queue reuses this object for different requests, but rejections are counted for each request.
         if (request.name, request.content) != (self._request.name, self._request.content):
             self._rejections = []
-        self._request, self._patience = request, patience
+        self._request = request
+        self._patience = patience
 
-        for_token = min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left)
-        await self._renewal.prepare(request, for_token, patience)
+        token_timeout = min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left)
+        await self._renewal.prepare(request, token_timeout, patience)
 
     def _exchange(self, patience: Patience, timeout: httpx.Timeout) -> Exchange:
         return Exchange(self._session.io, self._url, self._renewal.sent, patience, timeout)
 
     async def _handle(self, failure: UnavailableError) -> None:
         """Carries out what the retry policy decides."""
-        session, request = self._session, self._request
+        session = self._session
+        request = self._request
         session.has_met_broker |= is_from_broker(failure.problem)
+
         probes: list[bool] = []
         decide_now = functools.partial(
             decide,
@@ -262,36 +279,49 @@ class Attempts:
             probes.append(await self.probe(min(session.timeout, self._patience.left)))
 
         self.had_no_effect = decision.action != "retry" or failure.code in CODES_WITHOUT_EFFECT
-        if decision.action == "fail" and (wait := self._renewal.expiry_wait(failure, request)) is not None:
+        expiry_wait = self._renewal.expiry_wait(failure, request) if decision.action == "fail" else None
+        if expiry_wait is not None:
             self._failed_url = self._url
-            self._retry_at(time.monotonic() + wait, failure)
+            self._retry_at(time.monotonic() + expiry_wait, failure)
             self._renewal.renew(failure)
         elif decision.action in ("split", "fail"):
             raise refusal_of(failure) from None
+
         if decision.action == "retry":
-            self._back_off(failure, decision, is_confirmed=bool(probes) and all(probes) and failure.status != 401)
+            is_confirmed = bool(probes) and all(probes) and failure.status != 401
+            self._back_off(failure, decision, is_confirmed=is_confirmed)
         if decision.new_token:
             self._renewal.renew(failure)
 
     def _back_off(self, failure: UnavailableError, decision: Decision, *, is_confirmed: bool = False) -> None:
-        """Chooses the next node, and when it may be tried. `is_confirmed`: only this request was rejected here."""
-        nodes, now = self._session.nodes, time.monotonic()
+        """Chooses the node and the time of the next attempt.
+
+        Args:
+            is_confirmed: Whether a probe has shown that the address rejects only this request.
+        """
+        nodes = self._session.nodes
+        now = time.monotonic()
         self._failed_url = self._url
         self._not_before[self._url] = now + decision.wait
+
         if is_confirmed:
             self._rejections.append(self._url)
         else:
             self._rejections = [url for url in self._rejections if url != self._url]
+
         if decision.failover:
             nodes.failed(self._url)
             self._url = nodes.choose()
         elif is_confirmed or failure.code == "ended":
             self._url = nodes.choose_next(self._not_before)
-        wait = backoff(self._failures, BACKOFF_MAX)
-        # Waiting in vain counts as backoff.
-        is_silence = failure.code in ("timeout", "buffered") or isinstance(failure.__cause__, TimeoutError)
-        self._timeout *= 2.0 if is_silence else 1
-        next_at = max((self._started_at if is_silence else now) + wait, self._not_before.get(self._url, now))
+
+        is_timeout = failure.code in ("timeout", "buffered") or isinstance(failure.__cause__, TimeoutError)
+        if is_timeout:
+            self._timeout *= 2.0
+
+        # The time spent waiting for a timeout counts towards the backoff.
+        backoff_start = self._started_at if is_timeout else now
+        next_at = max(backoff_start + backoff(self._failures, BACKOFF_MAX), self._not_before.get(self._url, now))
         self._retry_at(next_at, failure)
         self._renewal.reset()
 
