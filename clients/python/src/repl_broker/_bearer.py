@@ -14,24 +14,30 @@ from ._io import IO
 
 TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
 
-# One word of printable ASCII that doesn't begin as HTML or JSON does. The tokens of `--auth-url` have any form.
+# Any word of printable ASCII that doesn't begin like HTML or JSON. With `--auth-url`, a token needn't be a JWT.
 TOKEN = re.compile(r'(?![<{\["])[!-~]*')
 JWT = re.compile(r"eyJ[\w-]*\.[\w-]+\.[\w-]*", re.ASCII)
 
-# Within this many seconds, new tokens may be useless twice for one request, and four times for one kind of request.
-# The second time lets an application grant a permission after a rejection, and repeat its call at once.
-USELESS_SECONDS, USELESS_PER_REQUEST_MAX, USELESS_MAX = 5.0, 2, 4
+# A new token is *useless* if it is rejected like the one it replaces. It counts against the limits for this long.
+USELESS_SECONDS = 5.0
 
-# For this many seconds, a fetch in progress is awaited instead of repeated. Its thread or event loop may be stuck.
+# Useless tokens for one request. The second lets an application grant a missing permission, and repeat its call.
+USELESS_PER_REQUEST_MAX = 2
+
+# Useless tokens for all requests of one kind.
+USELESS_MAX = 4
+
+# How long a request waits for another request's token fetch, which may be stuck, before it starts its own.
 SHARING_SECONDS = 1.0
 
-# How often a request checks whether that fetch has finished, in seconds.
+# How often a waiting request checks whether the other token fetch has finished, in seconds.
 SHARING_INTERVAL = 0.02
 
-# `None` after a token may be a cache that is empty for a moment. After this many seconds, it counts as a sign-out.
+# If the `token` function returns `None` after a token, the token is *missing*: a cache may be empty for a moment.
+# After this many seconds, the user counts as signed out.
 MISSING_SECONDS = 4.0
 
-# How often the function is called meanwhile, in seconds.
+# How often the `token` function is called while the token is missing, in seconds.
 MISSING_INTERVAL = 0.5
 
 # Calls of the application belong to one burst until they pause for this many seconds.
@@ -42,7 +48,7 @@ BACKOFF_SKIPS_MAX = 2
 
 
 class RenewalLimit:
-    """Spares the application's token route while new tokens don't help."""
+    """Limits the calls of the `token` function while new tokens are rejected too."""
 
     def __init__(self) -> None:
         self._useless: list[tuple[float, str]] = []
@@ -80,17 +86,18 @@ class FetchBackoff:
             self.ends_at = -math.inf
 
     def admit(self) -> None:
-        """Repeats the last failure during a wait. Otherwise starts the next wait, since the fetch may hang."""
+        """Allows a fetch, or raises the last failure if the backoff has not ended yet."""
         if not (failure := self._failure):
             return
         if self._seconds_left:
             raise UnavailableError(failure.code, failure.detail, retry_after=self._seconds_left) from failure.__cause__
 
+        # The next wait starts now rather than at the failure, since the fetch may hang.
         self._retries += 1
         self.ends_at = time.monotonic() + backoff(self._retries)
 
     def note_failure(self, failure: UnavailableError) -> None:
-        """Also tells the failed request when to retry."""
+        """Records a failed fetch, and sets its `retry_after` to the rest of the backoff."""
         self._failure = failure
         failure.retry_after = self._seconds_left
 
@@ -105,15 +112,15 @@ class FetchBackoff:
 
 
 class Fetch(NamedTuple):
-    """A finished call of the application's function."""
+    """A finished call of the `token` function."""
 
     began: int
-    """On the clock of `Token.tick`."""
+    """When the call began, on the logical clock of `Token.tick`."""
     token: str | None
 
 
 class Token:
-    """A token, or the last one that the application's function has returned. An empty one stands for none."""
+    """Provides a fixed token, or caches the result of the `token` function. An empty string means no token."""
 
     def __init__(self, io: IO, source: TokenSource) -> None:
         self._io = io
@@ -126,7 +133,7 @@ class Token:
         self._is_jwt = False
         self.backoff = FetchBackoff()
         self.renewal_limits: defaultdict[str, RenewalLimit] = defaultdict(RenewalLimit)
-        """One for each kind of request, and one for invalid tokens."""
+        """The limit for each `Request.kind`, and a separate one for `invalid-token` errors."""
 
     @property
     def is_renewable(self) -> bool:
@@ -142,10 +149,13 @@ class Token:
         return next(self._clock)
 
     async def get(self, seconds: float, requested_after: int = 0) -> str:
-        """Returns a token whose fetch began after this tick. Other requests use the old one until it has arrived."""
+        """Returns a token whose fetch began after the tick `requested_after`, and fetches one if necessary.
+
+        The fetch may take `seconds`. Meanwhile, other requests keep using the cached token.
+        """
         if not callable(self._source):
             token = (self._source or "").strip()
-            # The error of httpx would quote the token.
+            # httpx would reject the header too, but its error would reveal the token.
             if not re.fullmatch("[!-~]*", token):
                 raise ValueError("the token contains a space, a line break or another character that no token has")
             return token
@@ -154,17 +164,19 @@ class Token:
         deadline = time.monotonic() + min(SHARING_SECONDS, seconds / 2)
         while True:
             latest = self._latest
-            # `None` is not cached: it answers only the requests that have waited for it.
-            is_usable = latest is not self._discarded and (latest.token is not None or latest is not previous)
+            # A result of `None` is not cached: it applies only to the requests that waited for that fetch.
+            is_cached_none = latest.token is None and latest is previous
+            is_usable = latest is not self._discarded and not is_cached_none
             if is_usable and latest.began > requested_after:
                 return latest.token or ""
+
             if time.monotonic() >= min(self._shared_until, deadline):
                 return await self._fetch_with_backoff(self._source, seconds)
             await self._io.pause(SHARING_INTERVAL)
             seconds -= SHARING_INTERVAL
 
     async def wait_while_missing(self, seconds: float, wait_max: float) -> str:
-        """Returns a missing token if it comes back in time, and otherwise none. Each fetch may take `seconds`."""
+        """Polls for a missing token for up to `wait_max`, and then returns "". Each fetch may take `seconds`."""
         deadline = time.monotonic() + wait_max
         while (since := self._missing_since) is not None:
             if time.monotonic() + MISSING_INTERVAL > min(since + MISSING_SECONDS, deadline):
@@ -177,8 +189,9 @@ class Token:
         return self._latest is not self._discarded and self._latest.token == token
 
     def discard(self, token: str) -> None:
-        """Stops using a token that the broker no longer takes."""
-        if (latest := self._latest).token == token:
+        """Removes a token from the cache because the broker no longer accepts it."""
+        latest = self._latest
+        if latest.token == token:
             self._discarded = latest
 
     async def _fetch_with_backoff(self, source: Callable[[], object], seconds: float) -> str:
@@ -207,8 +220,9 @@ class Token:
         finally:
             self._shared_until = -math.inf
 
-        token = self._checked(answer)
-        # A slow fetch may lack the permissions of one that has overtaken it.
+        token = self._validate(answer)
+
+        # A slow fetch must not overwrite the result of a later one, which may have newer permissions.
         if began > self._latest.began:
             if answer is not None:
                 self._missing_since = None
@@ -217,13 +231,17 @@ class Token:
             self._latest = Fetch(began, None if answer is None else token)
         return token
 
-    def _checked(self, answer: object) -> str:
+    def _validate(self, answer: object) -> str:
         if not isinstance(answer, str | None):
             raise UnavailableError("no-way", f"`token` returned a {type(answer).__name__}, not a str")
+
         token = (answer or "").strip()
         if not token:
             return token
-        if not (JWT if self._is_jwt else TOKEN).fullmatch(token):
+
+        # Once the function has returned a JWT, any other text is probably an error message.
+        expected_form = JWT if self._is_jwt else TOKEN
+        if not expected_form.fullmatch(token):
             raise UnavailableError("no-way", "`token` returned what can't be a token, such as an error page")
         self._is_jwt = bool(JWT.fullmatch(token))
         return token

@@ -15,7 +15,7 @@ from ._retry import is_about_token, is_expiry
 # How many seconds a stream waits for its new token while the renewal limit is reached. Streams that wait share a fetch.
 STREAM_PAUSE = 1.0
 
-# The fewest seconds between two checks of an open stream for its missing token.
+# A stream that opened without its token checks at most this often whether the token is back, in seconds.
 RECHECK_INTERVAL = 5.0
 
 # A request fails at the latest when this many of its tokens were invalid.
@@ -24,16 +24,16 @@ INVALID_TOKENS_MAX = 4
 # How many seconds a stream keeps asking for a token that hasn't expired. The application may still be renewing its own.
 EXPIRY_GRACE = 15.0
 
-# Limits the backoff meanwhile, so that a renewed token is noticed within this many seconds.
+# Caps the backoff during `EXPIRY_GRACE`, so that a renewed token is noticed within this many seconds.
 EXPIRY_BACKOFF_MAX = 3.2
 
 
 class Renewal:
-    """The token of the attempts at one request.
+    """Chooses the token for each attempt of one request.
 
     The token that replaces a rejected one is requested after the rejected attempt was sent, so it has every permission
     that was granted before the application's call. At the renewal limit, a stream waits for such a token, and any other
-    request makes do with the client's current one.
+    request uses the client's cached token.
     """
 
     def __init__(self, io: IO, token: Token) -> None:
@@ -41,7 +41,7 @@ class Renewal:
         self._token = token
         self.sent = ""
         """The token of the latest attempt."""
-        # A new token must be requested after this tick.
+        # A replacement token counts as new only if its fetch began after this value of `Token.tick`.
         self._stale_until = 0
         self._wants_new_token = False
         self._is_limited = False
@@ -66,7 +66,7 @@ class Renewal:
         self._token.backoff.note_waited(self._backoff_end)
         self.sent = await self._token.get(seconds, requested_after=self._stale_until if needs_new_token else 0)
         if self._lacks_token and patience.allows_retries:
-            # The other half is for the request itself.
+            # Leave half of the remaining retry timeout for the request itself.
             self.sent = await self._token.wait_while_missing(seconds, patience.left / 2)
 
         self._stale_until = self._token.tick()
@@ -76,6 +76,7 @@ class Renewal:
         """Whether the latest attempt was sent while the token was missing, and there is one now."""
         if time.monotonic() < self._recheck_at:
             return False
+
         self._recheck_at = time.monotonic() + RECHECK_INTERVAL
         with suppress(UnavailableError):
             return bool(await self._token.get(seconds))
@@ -87,18 +88,22 @@ class Renewal:
             self._backoff_end = self._token.backoff.ends_at
         if not self._token.is_renewable or not is_about_token(failure):
             return False
+
         is_current = self._token.is_current(self.sent)
         if failure.code == "invalid-token":
-            # A successor that the client already has may be revoked too, or so old that it expires in transit.
+            # If the client has already cached another token, that one may be revoked too, or expire in transit.
+            # So more tokens are tried than after a rejection of the cached token.
             self._tokens_left -= 1
             if is_current:
                 self._tokens_left = min(self._tokens_left, 1)
-            # This has a limit of its own, so that a missing permission never keeps an expired token in use.
+            # Invalid tokens have their own limit, so that permission errors never keep an expired token in use.
             kind = name = failure.code
             was_useless = self._tokens_left <= 0
         else:
-            kind, name = request.kind, request.name
+            kind = request.kind
+            name = request.name
             was_useless = self._is_renewed
+
         limit = self._token.renewal_limits[kind]
         if was_useless:
             limit.note_useless(name)
@@ -126,11 +131,11 @@ class Renewal:
         return wait
 
     def renew(self, failure: UnavailableError) -> None:
-        """Makes the next attempt ask for a new token. A valid one stays in use until then."""
+        """Makes the next attempt ask for a new token. Unless the old one is invalid, other requests keep using it."""
         self._is_renewed = self._wants_new_token = True
         if failure.code == "invalid-token":
             self.discard()
-            # The last token is fetched for this request, so that it has its whole lifetime ahead.
+            # The last attempt gets a token that is fetched from now on, which is the least likely to expire in transit.
             if self._tokens_left == 1:
                 self._stale_until = self._token.tick()
 

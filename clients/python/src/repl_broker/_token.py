@@ -12,10 +12,10 @@ from ._topic_name import Id
 
 SECRET_BYTES_MIN = 32
 
-# Unlike the default of `bytes.strip`, without the vertical tab.
+# The whitespace that a node strips from a secret. The default of `bytes.strip` also includes the vertical tab.
 WHITESPACE = b" \t\n\f\r"
 
-# An ASCII character after a byte-order mark, or three without one.
+# Detects UTF-16: a byte-order mark and one ASCII character, or three ASCII characters without the mark.
 UTF16 = re.compile(rb"\xff\xfe.\x00|\xfe\xff\x00.|([^\x00]\x00){3}|(\x00[^\x00]){3}", re.DOTALL)
 
 
@@ -65,7 +65,7 @@ def sign_token(
     now = int(time.time())
     patterns = {"publish": publish, "subscribe": subscribe, "manage": manage, "presence": presence}
     flags = {"service": service, "admin": admin, "lift": lift}
-    # Only what is set, since nodes refuse a token with a right that they don't know yet.
+    # Unset permissions are omitted, since an older node rejects a token with a field that it doesn't know.
     rights = {name: listed(each) for name, each in patterns.items() if each}
     claims = {
         "sub": None if subject is None else str(subject),
@@ -74,24 +74,27 @@ def sign_token(
         "jti": token_id or secrets.token_urlsafe(12),
         "aud": audience,
         "iss": issuer,
-        "repl": _present(data=data, **rights, **{name: True for name, is_set in flags.items() if is_set}),
+        "repl": _without_none(data=data, **rights, **{name: True for name, is_set in flags.items() if is_set}),
     }
+
     key = _without_bom(_unquoted(key).encode() if isinstance(key, str) else key)
     return jwt.encode(
-        _present(**claims), _secret(key) if algorithm == "HS256" else key, algorithm, _present(kid=key_id)
+        _without_none(**claims), _secret(key) if algorithm == "HS256" else key, algorithm, _without_none(kid=key_id)
     )
 
 
-def _present(**members: object) -> dict[str, object]:
+def _without_none(**members: object) -> dict[str, object]:
     return {name: member for name, member in members.items() if member is not None}
 
 
 def _unquoted(text: str) -> str:
-    """Reads a variable as a node does. Text that ends with a line break is a file's, whose quotes a node keeps."""
+    """Strips quotes as a node does from an environment variable. Text with a final newline, from a file, keeps them."""
     if text.endswith("\n"):
         return text
+
     text = text.lstrip("\ufeff").strip()
-    return text[1:-1].strip() if text[:1] in ("'", '"') and text.endswith(text[0]) else text
+    is_quoted = text[:1] in ("'", '"') and text.endswith(text[0])
+    return text[1:-1].strip() if is_quoted else text
 
 
 def _without_bom(text: bytes) -> bytes:
@@ -102,10 +105,14 @@ def _without_bom(text: bytes) -> bytes:
 
 def _secret(text: bytes) -> bytes:
     secret = text.strip(WHITESPACE)
+
     # Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
     resembles_json = secret.startswith(b"{") and (secret.endswith(b"}") or b'":' in secret)
-    if resembles_json or any(byte in WHITESPACE for byte in secret) or secret.startswith((b"-----", b"\x30\x82")):
+    resembles_pem_or_der = secret.startswith((b"-----", b"\x30\x82"))
+    has_whitespace = any(byte in WHITESPACE for byte in secret)
+    if resembles_json or resembles_pem_or_der or has_whitespace:
         raise ValueError("this is a key or a document, not a secret: name the `algorithm` of a private key")
+
     if len(secret) < SECRET_BYTES_MIN:
         raise ValueError(
             f"the secret has {len(secret)} bytes, but needs {SECRET_BYTES_MIN}: try `openssl rand -hex 32`"
