@@ -11,11 +11,11 @@ from typing import Any, Protocol, TypeAlias, TypeGuard, cast
 from uuid import UUID
 
 Encoder: TypeAlias = Callable[[Any], object] | type[json.JSONEncoder]
-"""Returns what stands for an object that JSON lacks, or raises `TypeError`."""
+"""Converts an object that JSON doesn't support into one that it does, or raises `TypeError`."""
 
 
 class Model(Protocol):
-    """A model of pydantic."""
+    """A pydantic model."""
 
     def model_dump(self, **options: object) -> dict[str, Any]: ...
 
@@ -27,7 +27,7 @@ class Codec:
         self._encoder = cast(Callable[[Any], object] | None, encoder)
 
     def plain(self, value: object) -> object:
-        """A copy that has only JSON's own types. Unlike `default` of `json.dumps`, it also converts keys."""
+        """Copies a value using only JSON types. Unlike the `default` hook of `json.dumps`, this also converts keys."""
         match value:
             case None | str() | int() | float():
                 return value
@@ -42,6 +42,7 @@ class Codec:
         if self._encoder:
             with suppress(TypeError):
                 return self._encoder(value)
+
         match value:
             case UUID() | Decimal():
                 return str(value)
@@ -52,6 +53,7 @@ class Codec:
                 return f"{'-' if value.days < 0 else ''}PT{seconds:f}S"
             case Enum():
                 return value.value
+
         if is_dataclass(value) and not isinstance(value, type):
             return {field.name: getattr(value, field.name) for field in fields(value)}
         if is_model(value):
@@ -64,7 +66,7 @@ def is_model(value: object) -> TypeGuard[Model]:
 
 
 def iterates_over_fields(value: object) -> bool:
-    """Whether it is a model that only seems to be a collection."""
+    """Whether a value is a pydantic model that is iterable only because pydantic iterates over its fields."""
     return is_model(value) and getattr(type(value), "__iter__", iter).__module__.startswith("pydantic.")
 
 
@@ -77,7 +79,7 @@ def parse(text: str) -> Any:  # noqa: ANN401 (as `json.loads`)
 
 
 def _integer(digits: str) -> int | Decimal:
-    """Python refuses an `int` of more than 4,300 digits, and such a message would block a subscription."""
+    """Falls back to `Decimal` beyond the 4,300 digits that `int` parses, so that no message blocks a subscription."""
     try:
         return int(digits)
     except ValueError:

@@ -15,13 +15,14 @@ from ._patience import DefaultPatience, Patience, Stopwatch
 from ._session import Attempts, Session
 from ._start import is_at_or_before
 
-# How many seconds a publish is retried by default: much longer than an election, yet somebody may be waiting for it.
+# The default retry timeout, in seconds: much longer than a leader election, but bearable for a waiting caller.
 PATIENCE: float = DefaultPatience(30)
 
 # The broker's limits for a batch.
-BATCH_LINES_MAX, BATCH_BYTES_MAX = 1_000, 4 * 1024 * 1024
+BATCH_LINES_MAX = 1_000
+BATCH_BYTES_MAX = 4 * 1024 * 1024
 
-# What 64 kbit/s carry within the default `timeout`. A batch is no larger after one has timed out.
+# The size limit of a batch after a timeout. A link of 64 kbit/s carries this much within the default `timeout`.
 SLOW_BATCH_BYTES_MAX = 64 * 1024
 
 MANY_TOPICS = "/messages"
@@ -38,7 +39,7 @@ class Line:
     end: bool
     topic: str | None
     sent: Stopwatch | None = None
-    """Runs since the first attempt that may have stored it."""
+    """The time since the first attempt that may have stored the message. `None` if it is certainly not stored."""
 
     def json_for(self, path: str) -> bytes:
         if path != MANY_TOPICS:
@@ -68,7 +69,7 @@ def path_of(topic: str) -> str:
 
 
 class Batcher:
-    """Forms batches of what is independent, and smaller ones after a failure that their size may have caused."""
+    """Combines queued messages into batches, and shrinks the batches after a failure that size may have caused."""
 
     def __init__(self) -> None:
         self._bytes_max = BATCH_BYTES_MAX
@@ -78,10 +79,13 @@ class Batcher:
         """The next batch. Each item comes with its lines, and with whether it must be sent alone."""
         batch: list[T] = []
         count = size = 0
+
         for item, lines, is_alone in waiting:
-            count, size = count + len(lines), size + sum(len(line.json) for line in lines)
+            count += len(lines)
+            size += sum(len(line.json) for line in lines)
             if batch and (is_alone or count > BATCH_LINES_MAX or size > self._bytes_max):
                 break
+
             batch.append(item)
             self._taken_bytes = size
             if is_alone:
@@ -89,20 +93,22 @@ class Batcher:
         return batch
 
     def refused(self) -> None:
-        """A batch is refused as a whole, so halving finds the cause."""
+        """Halves the size limit. The broker rejects a batch as a whole, so halving isolates the offending message."""
         self._bytes_max = self._taken_bytes // 2
 
     def failed(self, failure: UnavailableError) -> None:
+        """Lowers the size limit if the batch may have been too large for the link or for a proxy."""
         if failure.code == "timeout" or failure.status in (408, 413):
             self._bytes_max = min(self._taken_bytes // 4, SLOW_BATCH_BYTES_MAX)
 
     def stored(self, *, is_quick: bool) -> None:
+        """Doubles the size limit if the batch was stored well within the timeout."""
         if is_quick:
             self._bytes_max = min(2 * max(self._bytes_max, self._taken_bytes), BATCH_BYTES_MAX)
 
 
 async def post(session: Session, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
-    """Stores all lines next to each other, or none."""
+    """Publishes the lines as one atomic batch, with retries."""
     attempts = Attempts(session)
     while True:
         await attempts.wait(patience)
@@ -126,12 +132,14 @@ async def post_once(
         is_batch: Whether the caller splits the lines after a `RefusedError`.
         writer_seq: The number that a pipe gives the first line.
     """
-    # A node refuses a retry if it may have forgotten the keys by now.
+    # A retry states its age, so that the node can reject it if its idempotency keys may have expired.
     ages = [sent.age for line in lines if (sent := line.sent)]
     query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
     if writer_seq:
         query["writerSeq"] = [str(writer_seq)]
-    unsent, now = [line for line in lines if not line.sent], Stopwatch()
+
+    unsent = [line for line in lines if not line.sent]
+    now = Stopwatch()
     for line in unsent:
         line.sent = now
 
@@ -139,8 +147,8 @@ async def post_once(
         pairs = zip(lines, body["messages"], strict=True)
         return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for _, each in pairs]
 
-    content, headers = b"".join(line.json_for(path) for line in lines), {"Content-Type": "application/x-ndjson"}
-    request = Request("POST", path, query, headers, content, is_batch)
+    content = b"".join(line.json_for(path) for line in lines)
+    request = Request("POST", path, query, {"Content-Type": "application/x-ndjson"}, content, is_batch)
     try:
         async with attempts:
             acknowledgements = await attempts.request(request, patience, read)

@@ -1,8 +1,8 @@
 """Stores a client's publishes to each topic in the order of the calls, from whichever thread or event loop.
 
 Calls that share a topic wait in one queue, so a call for many topics merges their queues. Nothing runs in the
-background, since any event loop may be the next to close. The first call of a queue sends the request, with the lines
-of those that wait behind it. When it leaves, for whatever reason, the next one takes over.
+background, since any event loop may close at any time. Instead, the first call of a queue sends the request, and
+includes the messages of the calls behind it. When that call returns, fails or is cancelled, the next one takes over.
 """
 
 import bisect
@@ -35,25 +35,28 @@ from ._publish import (
 )
 from ._session import Attempts, Session
 
-# How often a waiting call checks that the first one can still go on, in seconds.
+# How often a queued call checks whether the first call of its queue is stuck, in seconds.
 WATCH_INTERVAL = 1.0
 
 Outcome: TypeAlias = list[Acknowledgement] | Exception
 
-# A publish from within another, as by a logging handler, would wait for its own caller.
+# The call that this thread or task is sending. A nested publish, as from a logging handler, must bypass the queue,
+# because it would otherwise wait for its own caller.
 _sending: ContextVar["Call | None"] = ContextVar("sending", default=None)
 
 
 @dataclass(eq=False)
 class Call:
+    """One call of `publish`, `publish_batch` or `publish_all`."""
+
     path: str
     lines: list[Line]
     topics: Mapping[str, bool]
-    """Says of each whether the lines end it."""
+    """Maps each topic of the call to whether the call ends that topic."""
     patience: Patience
     signal: Signal
     turn: tuple[int, int] = (0, 0)
-    """Orders a queue: by the earliest round trip that a call can take, and then in the order of the calls."""
+    """The sort key within a queue: the earliest round of requests that the call can join, and then its number."""
     queue: "Queue | None" = None
     is_sending: bool = False
     outcome: Outcome | None = None
@@ -66,7 +69,8 @@ class Queue:
     calls: list[Call] = field(default_factory=list)
     topics: Counter[str] = field(default_factory=Counter)
     """How many of the calls have each topic."""
-    ends: set[Call] = field(default_factory=set)
+    ending_calls: set[Call] = field(default_factory=set)
+    """The calls that end a topic."""
 
 
 class Queues:
@@ -74,7 +78,7 @@ class Queues:
         self._session = session
         self._numbers = itertools.count()
         self._round = 0
-        self._unencodable: dict[str, Exception] = {}
+        self._encoding_errors: dict[str, Exception] = {}
         self._reset()
 
     async def publish(self, topic: str, messages: Iterable[object], patience: float) -> list[Acknowledgement]:
@@ -82,10 +86,12 @@ class Queues:
             if isinstance(messages, str | bytes | Mapping) or iterates_over_fields(messages):
                 raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
             lines = [line_of(self._session.codec, message_of(message), topic) for message in messages]
-            # A node may close the connection on such a body, which would look like an outage.
+
+            # A node may close the connection when it gets an oversized body, which would look like an outage.
             if (size := sum(len(line.json) for line in lines)) > BATCH_BYTES_MAX:
                 detail = f"A request takes at most {BATCH_BYTES_MAX} bytes, not {size}."
                 raise broker_refusal(413, "too-large", detail, maxBytes=BATCH_BYTES_MAX)
+
         return await self._store(path_of(topic), lines, {topic: any(line.end for line in lines)}, Patience(patience))
 
     async def publish_all(self, pairs: Iterable[tuple[str, object]], patience: float) -> list[Acknowledgement]:
@@ -96,6 +102,7 @@ class Queues:
                 topics[topic] = topics.get(topic) or message.end
                 lines.append(line_of(self._session.codec, message, topic))
             _check_size(lines)
+
         try:
             return await self._store(MANY_TOPICS, lines, topics, Patience(patience))
         except RefusedError as error:
@@ -112,16 +119,20 @@ class Queues:
 
     @asynccontextmanager
     async def _encoding(self, topics: Iterable[str]) -> AsyncIterator[None]:
-        """If the block fails, so do the ends of tasks that were started together with this one."""
+        """Wraps the encoding of messages. If it fails, tasks that are about to end one of the topics fail too.
+
+        That keeps `gather(publish(invalid), publish(end=True))` from ending a topic with a message missing.
+        """
         try:
             yield
         except Exception as error:
-            self._unencodable.update(dict.fromkeys(topics, error))
+            self._encoding_errors.update(dict.fromkeys(topics, error))
             try:
+                # Let the tasks that are ready run, and see the error.
                 await self._session.io.sleep(0)
             finally:
                 for topic in topics:
-                    self._unencodable.pop(topic, None)
+                    self._encoding_errors.pop(topic, None)
             raise
 
     async def _store(
@@ -129,35 +140,44 @@ class Queues:
     ) -> list[Acknowledgement]:
         if not lines:
             return []
-        # A task inherits the variable, and may outlive that call.
-        if (outer := _sending.get()) and outer.outcome is None:
+
+        # A new task inherits `_sending`, and may outlive the call, so check that the call is still in progress.
+        outer = _sending.get()
+        if outer and outer.outcome is None:
             return await post(self._session, path, lines, patience)
+
         for topic, is_end in topics.items():
-            if is_end and (failure := self._unencodable.get(topic)):
+            if is_end and (failure := self._encoding_errors.get(topic)):
                 raise failure
+
         call = Call(path, lines, topics, patience, self._session.io.signal())
         try:
-            self._enter(call)
+            self._enqueue(call)
             while call.outcome is None:
                 await self._advance(call)
         except Exception as error:  # noqa: BLE001 (raised below)
-            self._leave(call, error)
+            self._settle(call, error)
         except BaseException:
-            self._leave(call, ReplError("cancelled", "an earlier publish to the topic was cancelled"))
+            self._settle(call, ReplError("cancelled", "an earlier publish to the topic was cancelled"))
             raise
+
         if isinstance(call.outcome, Exception):
             raise call.outcome
         assert call.outcome is not None
         return call.outcome
 
-    def _enter(self, call: Call) -> None:
-        # The calls of the parent process are not this one's to send.
+    def _enqueue(self, call: Call) -> None:
+        # After a fork, the queued calls belong to the parent process, which sends them.
         if self._process != os.getpid():
             self._reset()
+
         with self._lock:
             queues = {self._queues[topic] for topic in call.topics.keys() & self._queues.keys()}
-            # Requests that are in flight come first in a merged queue, so that all who wait for them form one batch.
-            call.turn = self._round + bool(queues), next(self._numbers)
+            # A call that has to wait joins the next round. In a merged queue, the calls that are in flight therefore
+            # come first, and all waiting calls can share one batch.
+            first_round = self._round + 1 if queues else self._round
+            call.turn = first_round, next(self._numbers)
+
             queue, *others = sorted(queues, key=lambda each: each.calls[0].turn) or [Queue(Attempts(self._session))]
             for other in others:
                 while other.calls:
@@ -170,7 +190,7 @@ class Queues:
         call.queue = queue
         bisect.insort(queue.calls, call, key=lambda each: each.turn)
         if any(call.topics.values()):
-            queue.ends.add(call)
+            queue.ending_calls.add(call)
 
     async def _advance(self, call: Call) -> None:
         """Makes one attempt if it is this call's turn, and otherwise waits."""
@@ -179,14 +199,15 @@ class Queues:
                 return
             first = queue.calls[0]
             call.is_sending = first is call
-            # Its event loop is closed, or stands still.
-            if first is not call and (first.signal.is_orphaned or first.patience.left < -WATCH_INTERVAL):
-                self._leave(first, queue.attempts.failure)
+            if first is not call and _is_stuck(first):
+                self._settle(first, queue.attempts.failure)
                 return
+
         if first is not call:
             queue.attempts.check(call.patience)
             await call.signal.wait(min(call.patience.left, WATCH_INTERVAL))
             return
+
         _sending.set(call)
         try:
             await self._send(call, queue)
@@ -201,68 +222,91 @@ class Queues:
                 return
             # The first call of a queue that was merged into this one may still have a request in flight.
             waiting = [first, *itertools.takewhile(lambda call: not call.is_sending, queue.calls[1:BATCH_LINES_MAX])]
+
         batch = queue.batcher.take((call, call.lines, False) for call in waiting)
         path = first.path if all(call.path == first.path for call in batch) else MANY_TOPICS
-        lines, attempts = [line for call in batch for line in call.lines], queue.attempts
+        lines = [line for call in batch for line in call.lines]
+        attempts = queue.attempts
+
         try:
             stored = await post_once(self._session, attempts, path, lines, first.patience, is_batch=len(batch) > 1)
         except RefusedError:
             attempts.made_progress()
-            # A call fails only if it was rejected alone, since those of a batch differ in their topics and ages.
+            # The rejection may concern just one call's topic or age, so a call fails only when it is rejected alone.
             if len(batch) == 1:
                 raise
             queue.batcher.refused()
             return
+
         if stored:
             attempts.made_progress()
             queue.batcher.stored(is_quick=attempts.is_quick)
             acknowledgements = iter(stored)
             with self._lock:
                 for call in batch:
-                    self._leave(call, [next(acknowledgements) for _ in call.lines])
+                    self._settle(call, [next(acknowledgements) for _ in call.lines])
             return
+
         queue.batcher.failed(attempts.failure)
         if len(batch) > 1 and _is_about_one_topic(attempts.failure):
             queue.attempts = Attempts(self._session)
             queue.batcher.refused()
 
-    def _leave(self, call: Call, outcome: Outcome) -> None:
-        """Settles a call. A failure is also that of the ends behind it, whose callers could not know of the hole."""
+    def _settle(self, call: Call, outcome: Outcome) -> None:
+        """Gives a call its outcome. After a failure, queued calls that would end its incomplete topics fail too."""
         with self._lock:
             self._round += 1
-            leaving = [call]
-            while leaving:
-                call = leaving.pop()
+            settling = [call]
+            while settling:
+                call = settling.pop()
                 if call.outcome is not None:
                     continue
-                call.outcome, queue, call.queue = outcome, call.queue, None
+
+                queue = call.queue
+                call.outcome = outcome
+                call.queue = None
                 call.signal.set()
-                # Ctrl-C may come before it has entered.
+
+                # Ctrl-C may interrupt a call before it is in its queue.
                 if queue is None or call not in queue.calls:
                     continue
-                if call is queue.calls[0] and _is_about_one_topic(queue.attempts.failure):
-                    queue.attempts = Attempts(self._session)
-                queue.calls.remove(call)
-                queue.ends.discard(call)
-                for topic in call.topics:
-                    queue.topics[topic] -= 1
-                    if not queue.topics[topic]:
-                        del queue.topics[topic], self._queues[topic]
+
+                self._remove(call, queue)
                 if isinstance(outcome, Exception):
-                    leaving += [
-                        end for end in queue.ends if end.turn > call.turn and any(map(end.topics.get, call.topics))
-                    ]
+                    settling += [other for other in queue.ending_calls if _ends_topic_after(other, call)]
                 if queue.calls:
                     queue.calls[0].signal.set()
 
+    def _remove(self, call: Call, queue: Queue) -> None:
+        # The next call doesn't inherit a backoff that concerned only this call's topic.
+        if call is queue.calls[0] and _is_about_one_topic(queue.attempts.failure):
+            queue.attempts = Attempts(self._session)
+
+        queue.calls.remove(call)
+        queue.ending_calls.discard(call)
+        for topic in call.topics:
+            queue.topics[topic] -= 1
+            if not queue.topics[topic]:
+                del queue.topics[topic], self._queues[topic]
+
+
+def _is_stuck(call: Call) -> bool:
+    """Whether a call's event loop is closed, or is blocked so that the call has missed its own timeout."""
+    return call.signal.is_orphaned or call.patience.left < -WATCH_INTERVAL
+
+
+def _ends_topic_after(call: Call, earlier: Call) -> bool:
+    """Whether `call` is queued behind `earlier`, and ends one of its topics."""
+    return call.turn > earlier.turn and any(call.topics.get(topic) for topic in earlier.topics)
+
 
 def _is_about_one_topic(failure: UnavailableError) -> bool:
-    """Such as `creation-rate`. Calls without that topic need not wait."""
+    """Whether a failure names a topic, as `creation-rate` does. Calls for other topics then needn't back off."""
     return "topic" in failure.problem
 
 
 def _pair_of(pair: object) -> tuple[str, NewMessage]:
-    # Unpacking would also take a dict of two members, or a name of two letters.
+    # Plain unpacking would also accept a dict with two keys, or a string of two characters.
     match pair:
         case (str(topic), message):
             return topic, message_of(message)
