@@ -1,4 +1,4 @@
-"""Reads the Server-Sent Events of a provider, such as a model's answer, and tells a whole answer from a part."""
+"""Reads the Server-Sent Events of an LLM response (an *answer*), and detects if it is truncated or has failed."""
 
 import json
 import re
@@ -9,6 +9,7 @@ from ._errors import ReplError
 from ._messages import NewMessage
 from ._sse import Parser
 
+# The types of the events that begin and finish an answer. The names without `_` or `.` are those of Vercel's AI SDK.
 PROVIDERS_OPENING = {"message_start", "response.created", "interaction.created"}
 OPENING = PROVIDERS_OPENING | {"start-step", "text-start"}
 CLOSING = {"message_stop", "response.completed", "response.incomplete", "interaction.completed", "finish"}
@@ -34,16 +35,17 @@ FAILURE_REASONS = (
     "UNEXPECTED_TOOL_CALL",
 )
 
-# What the AI SDK may send between `start` and its first step. After anything else, `start` was an application's own.
+# The events that the AI SDK may send between `start` and its first step. If another event follows `start`, the stream
+# is in the application's own format.
 PREAMBLE = re.compile(r"(data|message|reasoning|source|text|tool)-|file\Z")
 
-# Parts of the AI SDK that show that an answer has followed an error.
+# Events of the AI SDK that carry content. After an error, they show that the SDK has recovered.
 CONTENT = {"text-delta", "tool-input-available", "tool-call", "file"}
 
-# The standard tells readers to ignore a field that they don't know.
+# A line that looks like an SSE field. The standard tells readers to ignore fields that they don't know.
 UNKNOWN_FIELD = re.compile(r"[A-Za-z0-9_-]+(:|\n|\Z)")
 
-# Ollama's own API sends lines of JSON, each with this member.
+# Ollama's native API sends JSON lines instead of Server-Sent Events. Each line has a `done` field.
 OLLAMA_LINE = re.compile(r'"done":\s*(true|false)')
 
 ENDED_WITH = "the provider ended the answer with the reason {}"
@@ -51,92 +53,115 @@ CUT = "the response stops before the provider's last event"
 
 
 class EventStream:
-    """The answer in the body of a response."""
+    """Turns the body of a provider's response into messages."""
 
     def __init__(self) -> None:
-        self._parser, self._answer = Parser(), Answer()
+        self._parser = Parser()
+        self._answer = Answer()
         self.is_empty = True
 
     def feed(self, chunk: bytes) -> Iterator[NewMessage]:
         for event in self._parser.feed(chunk):
-            if (text := self._parser.take_stray_text()) and not UNKNOWN_FIELD.match(text):
+            text = self._parser.take_stray_text()
+            if text and not UNKNOWN_FIELD.match(text):
                 raise source_failed(f"the response has text that is no event: {text}")
+
             self.is_empty = False
             yield from self._answer.take(None if event.type == "message" else event.type, event.data)
 
     def check_whole(self) -> None:
+        """Raises `source-failed` unless the body, which has now ended, was a complete answer."""
         is_cut = self._parser.is_within_event
         self._parser.end()
+
         if text := self._parser.take_stray_text():
             advice = ": use Ollama's /v1/chat/completions" if OLLAMA_LINE.search(text) else ""
-            # A response without events is not quoted, since it may be the provider's refusal.
+            # A response without events may be an error that contains a part of the API key, so it is not quoted.
             cause = f"no events{advice}" if self.is_empty else f"text that is no event: {text}"
             raise source_failed(f"the response has {cause}")
+
         self._answer.check_whole(is_within_event=is_cut)
 
 
 class Answer:
-    """A proxy may turn a broken connection into one that ends. But the formats of the known providers and the AI SDK
-    mark where an answer begins and where it is finished. All writers of answers have these rules: see tests/answers.
+    """Follows the events of an answer, to tell whether it is complete.
+
+    The end of the body proves nothing, since a proxy may turn a broken connection into a normal end. But the known
+    providers and the AI SDK mark where an answer begins and finishes. All clients share these rules: see tests/answers.
     """
 
     def __init__(self) -> None:
-        self._is_provider = self._is_open = self._is_started = False
+        # Whether the events have a provider's format, rather than that of the AI SDK or the application.
+        self._is_provider = False
+        # Whether an opening event still awaits its closing event.
+        self._is_open = False
+        # Whether the AI SDK has sent `start`, but not yet its first step.
+        self._is_in_preamble = False
+        # The indexes of the choices (alternative completions) without and with a finish reason.
         self._unfinished: set[str] = set()
         self._finished: set[str] = set()
-        # An error that is an application's own event if another one follows.
-        self._held: tuple[str | None, str] | None = None
-        # An error of the AI SDK that no answer has followed yet.
-        self._cause: str | None = None
+        # The name and data of an error event. It fails the answer if it is the last event, and is stored otherwise.
+        self._held_error: tuple[str | None, str] | None = None
+        # An error that the AI SDK has reported. It fails the answer unless more content follows.
+        self._sdk_error: str | None = None
 
     def take(self, name: str | None, data: str) -> Iterator[NewMessage]:
         """Yields the messages to store. Raises `source-failed` if the event shows that the answer has failed."""
-        members = _members(data)
-        own = next((each for each in map(members.get, ("type", "event_type")) if isinstance(each, str)), None)
-        type, choices = (name or "") if own is None else own, list(_choices(members))
+        members = _parse_object(data)
+        data_type = _type_field(members)
+        type = (name or "") if data_type is None else data_type
+        choices = list(_choices(members))
         self._is_provider |= type in PROVIDERS_OPENING or bool(choices)
 
-        if held := self._held:
+        if self._held_error:
+            error_name, error_data = self._held_error
             if data == "[DONE]":
-                raise source_failed(held[1])
-            self._held = None
+                raise source_failed(error_data)
+            self._held_error = None
             # The broker reserves the type `error`.
-            yield NewMessage(held[1], type=held[0] and "source.error")
+            yield NewMessage(error_data, type=error_name and "source.error")
 
-        may_be_part = not self._is_provider and name != "error" and own == "error"
-        if may_be_part and (_is_set(members.get("errorText")) or self._is_open):
-            self._cause = self._cause or _text(members.get("errorText")) or data
-        elif name == "error" or (not name and _is_set(members.get("error"))) or (self._is_provider and own == "error"):
+        may_be_sdk_error = not self._is_provider and name != "error" and data_type == "error"
+        is_unnamed_error = not name and _is_set(members.get("error"))
+        is_provider_error = self._is_provider and data_type == "error"
+        if may_be_sdk_error and (_is_set(members.get("errorText")) or self._is_open):
+            self._sdk_error = self._sdk_error or _text(members.get("errorText")) or data
+        elif name == "error" or is_unnamed_error or is_provider_error:
             if self._is_provider:
                 raise source_failed(data)
-            self._held = name, data
+            self._held_error = name, data
             return
 
         yield NewMessage(data, type=name)
+
+        # These events are stored before the answer fails, so that readers get them too.
         if type == "response.failed":
             raise source_failed(_text(_member(members, "response", "error", "message")) or data)
         if self._is_provider:
             check_reasons(*_reasons(type, members), *(reason for _, reason, _ in choices))
-        if own == "finish" and members.get("finishReason") == "error":
-            self._cause = self._cause or ENDED_WITH.format("error")
-        if own == "abort" and (self._is_open or self._is_started):
+        if data_type == "finish" and members.get("finishReason") == "error":
+            self._sdk_error = self._sdk_error or ENDED_WITH.format("error")
+        if data_type == "abort" and (self._is_open or self._is_in_preamble):
             raise source_failed("the answer was aborted")
-        if own in CONTENT:
-            self._cause = None
-        self._is_started = own == "start" or (self._is_started and bool(PREAMBLE.match(type)))
+
+        if data_type in CONTENT:
+            self._sdk_error = None
+        self._is_in_preamble = data_type == "start" or (self._is_in_preamble and bool(PREAMBLE.match(type)))
         self._is_open = type in OPENING or (self._is_open and type not in CLOSING)
+
         if data == "[DONE]":
             self._take_done()
         for index, reason, content in choices:
             self._take_choice(str(index or 0), _is_set(reason), any(map(_is_set, content)))
 
     def check_whole(self, *, is_within_event: bool = False) -> None:
-        if self._held:
-            raise source_failed(self._held[1])
+        """Raises `source-failed` unless the events so far form a complete answer."""
+        if self._held_error:
+            raise source_failed(self._held_error[1])
         if is_within_event:
             raise source_failed("the response stops within an event")
-        if self._cause or self._is_open or self._is_started or self._unfinished:
-            raise source_failed(self._cause or CUT)
+        if self._sdk_error or self._is_open or self._is_in_preamble or self._unfinished:
+            raise source_failed(self._sdk_error or CUT)
 
     def _take_done(self) -> None:
         self._is_open = False
@@ -159,7 +184,7 @@ def source_failed(detail: str) -> ReplError:
 
 
 def refused_by_provider(status: int) -> ReplError:
-    """The body is not quoted: a provider's refusal may contain a part of the API key."""
+    """The error for a provider's error status. It omits the body, which may contain a part of the API key."""
     return source_failed(f"the response has the status {status}")
 
 
@@ -169,6 +194,14 @@ def check_reasons(*reasons: object) -> None:
         # Gemini's OpenAI-compatible endpoint adds a prefix, as in `function_call_filter: MALFORMED_FUNCTION_CALL`.
         if _text(reason).rpartition(": ")[2] in FAILURE_REASONS:
             raise source_failed(ENDED_WITH.format(reason))
+
+
+def _type_field(members: dict[str, Any]) -> str | None:
+    """The type that an event states in its JSON data."""
+    for name in ("type", "event_type"):
+        if isinstance(value := members.get(name), str):
+            return value
+    return None
 
 
 def _reasons(type: str, members: dict[str, Any]) -> list[object]:
@@ -183,28 +216,32 @@ def _reasons(type: str, members: dict[str, Any]) -> list[object]:
 
 
 def _choices(members: dict[str, Any]) -> Iterator[tuple[object, object, list[object]]]:
-    """The index, the reason to finish and the content of OpenAI's choices and Gemini's candidates."""
-    choices, candidates = _objects(members.get("choices")), _objects(members.get("candidates"))
+    """Yields the index, finish reason and content of each of OpenAI's choices and Gemini's candidates."""
     # Azure opens an answer with a chunk that has neither a choice nor a model.
     if members.get("model") == "" and members.get("choices") == []:
         yield 0, None, []
+
+    choices = _objects(members.get("choices"))
     if any("delta" in each or "finish_reason" in each for each in choices):
         for each in choices:
             content = [_member(each, "delta", name) for name in ("content", "tool_calls")]
             yield each.get("index"), each.get("finish_reason"), content
-    if any(map(_is_of_gemini, candidates)):
+
+    candidates = _objects(members.get("candidates"))
+    if any(map(_is_gemini_candidate, candidates)):
         for each in candidates:
             parts = _objects(_member(each, "content", "parts"))
             content = [part.get(name) for part in parts for name in ("text", "functionCall", "functionResponse")]
             yield each.get("index"), each.get("finishReason"), content
 
 
-def _is_of_gemini(candidate: dict[str, Any]) -> bool:
-    parts, role = (_member(candidate, "content", name) for name in ("parts", "role"))
+def _is_gemini_candidate(candidate: dict[str, Any]) -> bool:
+    parts = _member(candidate, "content", "parts")
+    role = _member(candidate, "content", "role")
     return _is_set(candidate.get("finishReason")) or isinstance(parts, list) or role == "model"
 
 
-def _members(data: str) -> dict[str, Any]:
+def _parse_object(data: str) -> dict[str, Any]:
     try:
         members = json.loads(data)
     except (ValueError, RecursionError):
@@ -223,7 +260,7 @@ def _objects(value: object) -> list[dict[str, Any]]:
 
 
 def _is_set(value: object) -> bool:
-    """True as in JavaScript, where an empty object or list is."""
+    """Whether a value is truthy in JavaScript, where that includes empty objects and lists."""
     return value not in (None, False, "")
 
 

@@ -1,8 +1,8 @@
 """The messages of a pipe that are not acknowledged yet.
 
-A piece's key is its number, so of several writers of one answer only those go on that write the same. The broker
-forgets keys, but a topic remembers how many messages its writer has counted. The TypeScript client and
-`repl pub --sse` number pieces and messages alike.
+A *piece* is one chunk of the source. Its idempotency key is derived from its number, so if two writers publish the same
+answer, the broker rejects the one whose piece differs from the stored one. Keys expire, so requests also number their
+messages in `writerSeq`, which the topic remembers. The TypeScript client and `repl pub --sse` use the same numbering.
 """
 
 import secrets
@@ -16,9 +16,9 @@ from ._json import Codec
 from ._messages import NewMessage
 from ._parts import split, text_of
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, line_of, message_of
-from ._sdk import for_readers
+from ._sdk import without_response_body
 
-# No node takes a longer line, whatever its `--message-bytes-max`.
+# The highest `--message-bytes-max` that a node can have.
 LINE_BYTES_MAX = 1024 * 1024
 
 # How much of a failure's message the topic's readers get.
@@ -29,11 +29,11 @@ class Entry(NamedTuple):
     line: Line
     size: int
     piece: NewMessage | None = None
-    """What is split if the line turns out too large. A part and the final message have none."""
+    """The piece to split if the line is too large. `None` for parts and the final message, which can't be split."""
 
 
 class Backlog:
-    """One thread adds to it, and another takes from it."""
+    """A thread-safe queue. The reader of the source adds pieces, and the writer removes those that are stored."""
 
     def __init__(self, codec: Codec, *, append: bool) -> None:
         self._codec = codec
@@ -44,7 +44,7 @@ class Backlog:
         self._bytes = 0
         self.piece_count = 0
         self.writer_seq = None if append else 1
-        """The number of the first message that waits, if they are counted."""
+        """The `writerSeq` of the first queued message, or `None` if this pipe doesn't number its messages."""
         self.is_closed = False
         """Whether the final message was added."""
         self.error: Exception | None = None
@@ -63,68 +63,78 @@ class Backlog:
         message = replace(message, value=self._codec.plain(message.value), key=key)
         line = line_of(self._codec, message)
         entry = Entry(line, len(line.json), message)
+
         if len(line.json.rstrip()) > LINE_BYTES_MAX:
-            # Raises while the piece has never been sent.
+            # If the piece is too large even to be split, fail before any of it is sent.
             text_of(message)
-            # Less is enough for a refusal that names the node's limit.
+            # Send a shorter placeholder. Its rejection names the node's limit, which determines the size of the parts.
             entry = entry._replace(line=line_of(self._codec, NewMessage("x" * LINE_BYTES_MAX, key=key)))
+
         with self._lock:
             if not self.is_closed:
-                # With keys of its own, the application says what is a repeat, and may begin anywhere.
+                # An application that passes its own keys may begin at any piece, so our numbers would be wrong.
                 if key != self._next_key:
                     self.writer_seq = None
                 self.piece_count += 1
                 self._extend([entry])
 
     def close(self, error: Exception | None) -> None:
-        """Adds the final message, unless it has one."""
+        """Adds the message that ends the topic, unless the backlog is already closed."""
         with self._lock:
             if not self.is_closed:
                 self._add_final(self._next_key, error)
 
     def abandon(self, error: Exception, *, keeps_sent: bool) -> None:
-        """Replaces what waits with a failed end, unless the final message may be stored.
+        """Replaces the queued messages with a final message that reports the error.
 
-        The end gets the first key that is surely free, so messages that may be stored have to be sent again before it.
+        The final message needs a key that is certainly unused. With `keeps_sent`, messages that an earlier attempt may
+        have stored therefore stay queued before it. If those include a final message, nothing changes.
         """
         with self._lock:
-            kept = list(takewhile(lambda entry: keeps_sent and entry.line.sent, self._entries))
+            kept = list(takewhile(lambda entry: entry.line.sent, self._entries)) if keeps_sent else []
             if self.is_closed and kept and len(kept) == len(self):
                 return
+
             key = self._entries[len(kept)].line.key if len(kept) < len(self) else self._next_key
-            self._entries, self._bytes = deque(), 0
-            self._extend(kept)
+            self._replace_entries(kept)
             self._add_final(key, error)
 
     def first(self) -> list[Entry]:
-        """Enough for a batch."""
+        """The oldest entries, up to the number that one batch may have."""
         with self._lock:
             return list(islice(self._entries, BATCH_LINES_MAX))
 
     def remove_first(self, count: int) -> None:
         with self._lock:
-            self._bytes -= sum(self._entries.popleft().size for _ in range(count))
+            removed = [self._entries.popleft() for _ in range(count)]
+            self._bytes -= sum(entry.size for entry in removed)
             if self.writer_seq:
                 self.writer_seq += count
 
     def split_first(self, piece: NewMessage, message_bytes_max: int | None) -> None:
         parts = [self._entry_of(part) for part in split(piece, message_bytes_max)]
         with self._lock:
-            rest, self._entries, self._bytes = list(self._entries)[1:], deque(), 0
-            self._extend(parts + rest)
+            self._replace_entries(parts + list(self._entries)[1:])
 
     def copy(self) -> "Backlog":
-        """For another writer. This one must be closed."""
+        """Copies a closed backlog for a writer that takes over."""
         copy = Backlog(self._codec, append=False)
         with self._lock:
             copy.writer_seq = self.writer_seq
             copy._extend(list(self._entries))
-        copy.is_closed, copy.error = True, self.error
+
+        copy.is_closed = True
+        copy.error = self.error
         return copy
 
     @property
     def _next_key(self) -> str:
         return f"{self._prefix}-{self.piece_count + 1}"
+
+    def _replace_entries(self, entries: list[Entry]) -> None:
+        self._entries = deque()
+        self._bytes = 0
+        self._extend(entries)
 
     def _extend(self, entries: list[Entry]) -> None:
         self._entries += entries
@@ -133,10 +143,12 @@ class Backlog:
     def _add_final(self, key: str, error: Exception | None) -> None:
         final = NewMessage(None, key=key, end=True)
         if error is not None:
-            cause = (str(for_readers(error)) or type(error).__name__)[:CAUSE_CHARS_MAX]
+            cause = (str(without_response_body(error)) or type(error).__name__)[:CAUSE_CHARS_MAX]
             final = replace(final, value=cause.encode(errors="replace").decode(), headers={"repl.end": "failed"})
+
         self._extend([self._entry_of(final)])
-        self.error, self.is_closed = error, True
+        self.error = error
+        self.is_closed = True
 
     def _entry_of(self, message: NewMessage) -> Entry:
         line = line_of(self._codec, message)

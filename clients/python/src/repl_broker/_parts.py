@@ -1,4 +1,7 @@
-"""A piece that is too large for a message is stored as parts of its text. All writers split it alike."""
+"""Splits a piece of an answer that is too large for one message into *parts*, and joins them again.
+
+All clients must split at the same places, so that a repeated answer has the same messages and idempotency keys.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -7,19 +10,21 @@ from dataclasses import dataclass, field, replace
 from ._json import compact, parse
 from ._messages import Message, NewMessage
 
-PART, IS_JSON = "repl.part", "repl.json"
+# The headers that number a part, as in `2/3`, and that mark the joined text as JSON.
+PART_HEADER = "repl.part"
+JSON_HEADER = "repl.json"
 
 PART_BYTES_MAX = 10_000
 
-# For what a message has besides its value.
+# The room that a part leaves for the message's other fields, such as its key and headers.
 ENVELOPE_BYTES = 512
 
-# The most that readers join.
+# The size of the largest piece that subscribers reassemble.
 TEXT_BYTES_MAX = 16 * 1024 * 1024
 
 
 def text_of(piece: NewMessage) -> bytes:
-    """What its parts hold together."""
+    """The text that is split into parts. Raises `ValueError` if it is too large to be reassembled."""
     text = (piece.value if isinstance(piece.value, str) else compact(piece.value)).encode()
     if len(text) > TEXT_BYTES_MAX:
         raise ValueError(f"a piece has {len(text)} bytes, but may have {TEXT_BYTES_MAX} at most")
@@ -30,13 +35,17 @@ def split(piece: NewMessage, message_bytes_max: int | None) -> list[NewMessage]:
     # A part fits a message even if JSON escapes each byte as six.
     size = min(PART_BYTES_MAX, (message_bytes_max - ENVELOPE_BYTES) // 6) if message_bytes_max else PART_BYTES_MAX
     texts = list(_cut(text_of(piece), size)) or [""]
-    headers = {**(piece.headers or {}), **({} if isinstance(piece.value, str) else {IS_JSON: "true"})}
+
+    headers = dict(piece.headers or {})
+    if not isinstance(piece.value, str):
+        headers[JSON_HEADER] = "true"
+
     return [
         NewMessage(
             part,
             key=piece.key if number == 1 else f"{piece.key}.{number}",
             type=piece.type,
-            headers={**headers, PART: f"{number}/{len(texts)}"},
+            headers={**headers, PART_HEADER: f"{number}/{len(texts)}"},
             end=piece.end and number == len(texts),
         )
         for number, part in enumerate(texts, 1)
@@ -44,8 +53,8 @@ def split(piece: NewMessage, message_bytes_max: int | None) -> list[NewMessage]:
 
 
 @dataclass
-class Piece:
-    """Its first parts, without a hole."""
+class PartialPiece:
+    """The consecutive parts of a piece that have arrived so far, out of `count`."""
 
     count: int
     texts: list[str] = field(default_factory=list)
@@ -53,44 +62,53 @@ class Piece:
 
 
 class Joiner:
-    """Takes the messages of any number of topics, in order."""
+    """Reassembles the parts in a stream, which may interleave several topics."""
 
     def __init__(self) -> None:
-        self.unfinished: dict[str, Piece] = {}
-        """By topic."""
+        self.unfinished: dict[str, PartialPiece] = {}
+        """The piece that is being reassembled, for each topic that has one."""
 
     def take(self, message: Message) -> Message | None:
         """The message to deliver, if any. Raises `ValueError` for the last part of a piece that can't be joined."""
         if not (place := _place(message.headers)):
             return message
         number, count = place
+
+        # A piece is dropped unless this part is its next one, and keeps it within the size limit.
         piece = self.unfinished.pop(message.topic, None)
         if number == 1:
-            piece = Piece(count)
+            piece = PartialPiece(count)
         if piece and (len(piece.texts) + 1, piece.count) == place and isinstance(message.value, str):
             piece.texts.append(message.value)
             piece.length += len(message.value)
             if piece.length <= TEXT_BYTES_MAX:
                 self.unfinished[message.topic] = piece
+
         if number < count:
             return None
-        if not (piece := self.unfinished.pop(message.topic, None)):
+        piece = self.unfinished.pop(message.topic, None)
+        if not piece:
             raise ValueError("parts are missing, or too large")
+
         text = "".join(piece.texts)
-        headers = {name: value for name, value in message.headers.items() if name not in (PART, IS_JSON)}
-        return replace(message, value=parse(text) if IS_JSON in message.headers else text, headers=headers)
+        headers = {name: value for name, value in message.headers.items() if name not in (PART_HEADER, JSON_HEADER)}
+        return replace(message, value=parse(text) if JSON_HEADER in message.headers else text, headers=headers)
 
 
 def _place(headers: Mapping[str, str]) -> tuple[int, int] | None:
     """Which part a message is, and of how many."""
-    match = re.fullmatch("([0-9]{1,9})/([0-9]{1,9})", headers.get(PART, ""))
-    return (int(match[1]), int(match[2])) if match and 1 <= int(match[1]) <= int(match[2]) else None
+    match = re.fullmatch("([0-9]{1,9})/([0-9]{1,9})", headers.get(PART_HEADER, ""))
+    if not match:
+        return None
+
+    number, count = map(int, match.groups())
+    return (number, count) if 1 <= number <= count else None
 
 
 def _cut(text: bytes, size: int) -> Iterator[str]:
     start = 0
     while start < len(text):
-        # Only a character that the end cuts is invalid.
+        # This drops only a character that is cut in half at the end. The next part begins with that character.
         part = text[start : start + size].decode(errors="ignore")
         start += len(part.encode())
         yield part

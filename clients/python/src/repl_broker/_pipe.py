@@ -1,7 +1,7 @@
-"""Publishes the pieces of one whole to a topic, in order and exactly once, and then ends the topic.
+"""Publishes the chunks (*pieces*) of a source to a topic, in order and exactly once, and then ends the topic.
 
-The source is read by the caller's thread or task, to which it may be tied. A writer in the background publishes
-meanwhile, so that no piece waits for the next one.
+The caller's thread or task reads the source, which may not work in any other. A background writer publishes
+concurrently, so that a piece is sent even while the source is blocked on the next one.
 """
 
 from collections.abc import Callable
@@ -21,16 +21,16 @@ from ._source import read_into
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
 PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 
-# How many seconds an interrupted pipe waits for its writer, and then for another that takes over.
+# How many seconds an interrupted pipe waits for its writer to end the topic, and then for a replacement writer.
 INTERRUPTED_PATIENCE = 3.0
 
 # How many seconds pieces are collected for a batch. Without it, nearly every token of a model takes a request.
 LINGER = 0.03
 
-# A longer line may well be too large, and is sent alone.
+# A longer line may exceed the default message size limit, so it is sent alone.
 LINE_BYTES_SAFE = 60_000
 
-# With a lower `--message-bytes-max`, a part would hold next to nothing.
+# If `--message-bytes-max` is lower than this, a large piece fails instead of being split into tiny parts.
 MESSAGE_BYTES_MIN = 1_024
 
 
@@ -44,7 +44,7 @@ class PipeResult:
     Either the topic was ended (for example by a stop button or `end_after_seconds`), or another writer is publishing to
     it.
     """
-    # Programs of version 0.2.0 compare with `PipeResult(stopped=True)`.
+    # Excluded from comparisons, since programs written for 0.2.0 compare with `PipeResult(stopped=True)`.
     reason: Literal["lost", "already-ended"] | None = field(default=None, compare=False)
     """Why `pipe` stopped.
 
@@ -60,8 +60,10 @@ async def pipe(session: Session, topic: str, source: object, patience: float, ap
     backlog = Backlog(session.codec, append=append)
     writer = Writer(session, topic, backlog)
     background = session.io.start(writer.run(patience))
+
     try:
-        backlog.close(await _copy(session, source, backlog))
+        source_error = await _read_source(session, source, backlog)
+        backlog.close(source_error)
         await background.join()
         if writer.outcome is None:
             raise _interrupted()
@@ -69,8 +71,9 @@ async def pipe(session: Session, topic: str, source: object, patience: float, ap
         backlog.close(_interrupted())
         # A task that the garbage collector ends can't wait for anything.
         if not isinstance(error, GeneratorExit):
-            await session.io.finish(lambda: writer.hurry(background))
+            await session.io.finish(lambda: writer.end_after_interrupt(background))
         raise
+
     if isinstance(writer.outcome, Exception):
         raise writer.outcome
     if not writer.outcome.stopped and not backlog.piece_count:
@@ -80,8 +83,8 @@ async def pipe(session: Session, topic: str, source: object, patience: float, ap
     return writer.outcome
 
 
-async def _copy(session: Session, source: object, backlog: Backlog) -> Exception | None:
-    """Reads the source for as long as the backlog is open, and closes it. Returns its failure."""
+async def _read_source(session: Session, source: object, backlog: Backlog) -> Exception | None:
+    """Reads the source while the backlog is open, and then closes the source. Returns its error, if any."""
     try:
         await read_into(backlog, source, session.io)
     except Exception as error:  # noqa: BLE001 (`pipe` raises it)
@@ -98,37 +101,43 @@ class Writer:
         self._backlog = backlog
         self._batcher = Batcher()
         self._last_seq = 0
-        # Why the first message was replaced, although it may be stored.
-        self._doubt: RefusedError | None = None
+        # The rejection of a message that an earlier attempt may have stored. Its replacement reuses its key.
+        self._ambiguous_refusal: RefusedError | None = None
         self.has_stored = False
         self.outcome: Outcome | None = None
 
     async def run(self, patience: float) -> None:
-        # The failed end of a batch that is given up is part of its patience.
-        for_end = min(PATIENCE, patience / 4)
-        for_batch = DefaultPatience(patience - for_end) if isinstance(patience, DefaultPatience) else patience - for_end
+        # A part of the retry timeout is reserved for ending the topic with an error if a batch can't be stored.
+        end_seconds = min(PATIENCE, patience / 4)
+        batch_seconds = patience - end_seconds
+        if isinstance(patience, DefaultPatience):
+            batch_seconds = DefaultPatience(batch_seconds)
+
         try:
-            self.outcome = await self._write_all(lambda: Patience(for_batch))
+            self.outcome = await self._write_all(lambda: Patience(batch_seconds))
         except Exception as error:  # noqa: BLE001 (`pipe` raises it)
-            self.outcome = await self._give_up(error, Patience(for_end))
+            self.outcome = await self._give_up(error, Patience(end_seconds))
         finally:
             self._backlog.close(_interrupted())
 
-    async def hurry(self, background: Background) -> None:
-        """Ends the topic soon, although `run` may wait for a node that hangs, or was cancelled by `asyncio.run`."""
+    async def end_after_interrupt(self, background: Background) -> None:
+        """Tries to end the topic within seconds, even if `run` is stuck on a node or was cancelled by `asyncio.run`."""
         await background.join(INTERRUPTED_PATIENCE)
         if self.outcome is None:
             await background.cancel()
-            # A thread goes on, but sends the same messages with the same keys.
+
+            # A writer's thread can't be cancelled. That is harmless, since both writers send the same keys and values.
             successor = Writer(self._session, self._topic, self._backlog.copy())
             patience = Patience(INTERRUPTED_PATIENCE)
             with suppress(ReplError):
                 await successor._write_all(lambda: patience)
 
     async def _give_up(self, error: Exception, patience: Patience) -> Outcome:
-        if (failure := self._failure()) is not None:
+        """Tries to end the topic with an error, after the writer has failed."""
+        if (failure := self._final_error()) is not None:
             return failure
-        # The acknowledgement of the final message may have shown the failure.
+
+        # The topic has already ended if only the acknowledgement of the final message revealed the failure.
         if self._backlog or not self._backlog.is_closed:
             self._backlog.abandon(error, keeps_sent=not _is_about_message(error))
             # If this fails too, `endAfterSeconds` tells the readers.
@@ -137,7 +146,7 @@ class Writer:
         return error
 
     async def _write_all(self, patience: Callable[[], Patience]) -> Outcome:
-        """`patience` is called for each batch."""
+        """Publishes batches until the final message is stored. `patience` returns the retry timeout for each batch."""
         backlog = self._backlog
         outcome = PipeResult(stopped=False)
         try:
@@ -149,29 +158,32 @@ class Writer:
                     await self._write_batch(patience())
         except RefusedError as error:
             if error.code in ("key-reused", "writer-seq-reused"):
-                # The other writer may be this one.
-                if self._doubt:
-                    raise self._doubt from None
+                # The conflict may be with this writer's own earlier attempt, rather than with another writer.
+                if self._ambiguous_refusal:
+                    raise self._ambiguous_refusal from None
                 return PipeResult(stopped=True, reason="lost")
             if error.code != "topic-ended":
                 raise
             outcome = PipeResult(stopped=True, reason=None if self.has_stored else "already-ended")
-        return outcome if (failure := self._failure()) is None else failure
 
-    def _failure(self) -> Exception | None:
-        """The cause of a failed end that no piece precedes any more. It counts, whether that end is stored or not."""
-        # First, since another thread may close the backlog meanwhile.
+        failure = self._final_error()
+        return outcome if failure is None else failure
+
+    def _final_error(self) -> Exception | None:
+        """The error in the final message, once all pieces before it are stored. The message itself needn't be."""
+        # Read the error before the length, since another thread may close the backlog in between.
         error = self._backlog.error
         return error if len(self._backlog) <= 1 else None
 
     async def _write_batch(self, patience: Patience) -> None:
-        attempts, waiting = Attempts(self._session), self._backlog.first()
-        path, writer_seq = path_of(self._topic), self._backlog.writer_seq
+        attempts = Attempts(self._session)
+        waiting = self._backlog.first()
+        path = path_of(self._topic)
+        writer_seq = self._backlog.writer_seq
+
         while True:
             await attempts.wait(patience)
-            batch = self._batcher.take(
-                (each, [each.line], each.line.end or each.size > LINE_BYTES_SAFE) for each in waiting
-            )
+            batch = self._batcher.take((each, [each.line], _must_be_sent_alone(each)) for each in waiting)
             lines = [each.line for each in batch]
             try:
                 acknowledgements = await post_once(
@@ -180,38 +192,50 @@ class Writer:
             except RefusedError as error:
                 self._make_smaller(batch, error)
                 return
+
             if acknowledgements:
                 break
             self._batcher.failed(attempts.failure)
-        self._doubt = None
+
+        self._ambiguous_refusal = None
         self._batcher.stored(is_quick=attempts.is_quick)
         self._backlog.remove_first(len(batch))
         for acknowledgement in acknowledgements:
-            self._note(acknowledgement)
+            self._record_acknowledgement(acknowledgement)
 
     def _make_smaller(self, batch: list[Entry], refusal: RefusedError) -> None:
-        """Raises the refusal if that can't help."""
-        # What readers get must not depend on how pieces fell into batches.
+        """Halves a rejected batch, or splits a piece that is too large. Raises the refusal if neither applies."""
+        # Narrow the rejection down to one piece, so that those before it are stored however they were batched.
         if len(batch) > 1:
             self._batcher.refused()
             return
-        [(line, _, piece)], limit = batch, refusal.problem.get("maxBytes")
+
+        line, _, piece = batch[0]
         if line.sent and (refusal.code == "key-forgotten" or not is_from_broker(refusal.problem)):
-            self._doubt = refusal
-        if refusal.status != 413 or not piece or (limit is not None and limit < MESSAGE_BYTES_MIN):
+            self._ambiguous_refusal = refusal
+        if refusal.status != 413 or not piece:
+            raise refusal
+
+        limit = refusal.problem.get("maxBytes")
+        if limit is not None and limit < MESSAGE_BYTES_MIN:
             raise refusal
         self._backlog.split_first(piece, limit)
 
-    def _note(self, acknowledgement: Acknowledgement) -> None:
-        # A publish may create a deleted topic anew. An inbox shows every `seq` as 0.
+    def _record_acknowledgement(self, acknowledgement: Acknowledgement) -> None:
+        # If `seq` goes back, the topic was deleted and then recreated. In another user's inbox, `seq` is always 0.
         if 0 < acknowledgement.seq <= self._last_seq and not acknowledgement.repeated:
             raise ReplError("topic-deleted", "the first pieces were deleted")
+
         self._last_seq = max(self._last_seq, acknowledgement.seq)
         self.has_stored |= not acknowledgement.repeated
 
 
+def _must_be_sent_alone(entry: Entry) -> bool:
+    return entry.line.end or entry.size > LINE_BYTES_SAFE
+
+
 def _is_about_message(error: Exception) -> bool:
-    """Then sending it again is of no use. Another refusal, as of a token, says nothing about earlier attempts."""
+    """Whether the message itself was rejected, rather than the token for example, so that resending it is useless."""
     if not isinstance(error, RefusedError):
         return False
     if not is_from_broker(error.problem):

@@ -1,4 +1,4 @@
-"""Opens what is given to `pipe` and reads its pieces, or says what to pass instead."""
+"""Reads the source of a `pipe` call. For an unsupported source, the error says what to pass instead."""
 
 from collections.abc import (
     AsyncGenerator,
@@ -21,7 +21,7 @@ from ._errors import ReplError
 from ._io import IO, as_async, as_blocking
 from ._json import is_model, iterates_over_fields
 
-# How often a source that waits for a full backlog looks again, in seconds.
+# How often the reader checks whether a full backlog has room again, in seconds.
 WAIT_INTERVAL = 0.03
 
 NOT_STREAMING = (
@@ -58,13 +58,13 @@ class Response(Protocol):
 
 
 async def read_into(backlog: Backlog, source: object, io: IO) -> None:
-    """Reads a source for as long as the backlog is open, and closes it. Raises unless it is whole."""
+    """Reads a source while the backlog is open, and then closes the source. Raises if the source is truncated."""
     async with AsyncExitStack() as stack:
         await Reader(backlog, io, stack).read(source)
 
 
 class Reader:
-    """What it opens is closed with `stack`."""
+    """Copies the pieces of one source to the backlog. It registers all that it opens with `stack`, which closes it."""
 
     def __init__(self, backlog: Backlog, io: IO, stack: AsyncExitStack) -> None:
         self._backlog = backlog
@@ -72,9 +72,10 @@ class Reader:
         self._stack = stack
 
     async def read(self, source: object) -> None:
-        source = await self._entered(await self._awaited(source))
-        if iterates_over_fields(source) or (is_model(source) and _sdk.is_of_sdk(source)):
+        source = await self._enter_if_needed(await self._await_if_needed(source))
+        if iterates_over_fields(source) or (is_model(source) and _sdk.is_from_sdk(source)):
             raise TypeError(NOT_STREAMING)
+
         response = source if isinstance(source, Response) else _sdk.response_of(source)
         if isinstance(response, Response):
             await self._read_response(response, source)
@@ -83,14 +84,15 @@ class Reader:
 
     async def _read_response(self, response: Response, source: object) -> None:
         events = EventStream()
-        chunks = self._closing(self._copied(self._chunks_of(response), events))
+        chunks = self._close_on_exit(self._tee_to_backlog(self._chunks_of(response), events))
         if source is not response and response.headers.get("Content-Type", "").startswith("application/json"):
             raise TypeError(NOT_STREAMING)
+
         values = self._values_of(source) if isinstance(source, Iterable | AsyncIterable) else None
         try:
             if values:
-                # An SDK reads its stream itself, so that its helper collects the final message. What it yields lacks
-                # events such as `ping` and `[DONE]`, so the pieces are taken from the bytes on their way to it.
+                # The SDK must read the stream, so that its helper can still return the final message. But it drops
+                # events such as `ping` and `[DONE]`, so we intercept the bytes that it reads, and publish those.
                 vars(response).update(iter_bytes=lambda: as_blocking(chunks), aiter_bytes=lambda: chunks)
                 await _drain(values)
             if events.is_empty:
@@ -99,9 +101,10 @@ class Reader:
             raise
         except Exception as error:
             raise source_failed(f"the response can't be read: {error!r}") from error
+
         events.check_whole()
 
-    async def _copied(self, chunks: AsyncIterator[bytes], events: EventStream) -> AsyncGenerator[bytes, None]:
+    async def _tee_to_backlog(self, chunks: AsyncIterator[bytes], events: EventStream) -> AsyncGenerator[bytes, None]:
         async for chunk in chunks:
             await self._add(events.feed(chunk))
             yield chunk
@@ -127,7 +130,7 @@ class Reader:
             while self._backlog.is_full and not self._backlog.is_closed:
                 await self._io.sleep(WAIT_INTERVAL)
 
-    async def _awaited(self, source: object) -> object:
+    async def _await_if_needed(self, source: object) -> object:
         if not isawaitable(source) or isinstance(source, AsyncIterable):
             return source
         if self._io.is_async:
@@ -136,7 +139,7 @@ class Reader:
             source.close()
         raise TypeError(IS_ASYNC)
 
-    async def _entered(self, source: object) -> object:
+    async def _enter_if_needed(self, source: object) -> object:
         if isinstance(source, Iterable | AsyncIterable):
             return source
         if self._io.is_async and isinstance(source, AbstractAsyncContextManager):
@@ -154,29 +157,31 @@ class Reader:
             self._stack.push_async_callback(response.aclose)
         elif is_blocking:
             self._stack.callback(response.close)
+
         if not 200 <= response.status_code < 300:
             raise refused_by_provider(response.status_code)
         if response.is_closed or response.is_stream_consumed:
             try:
-                # httpx keeps a body that was read at once.
-                return self._closing(as_async([response.read()]))
+                # If the application has called `read()`, httpx still has the whole body.
+                return self._close_on_exit(as_async([response.read()]))
             except RuntimeError:
                 raise source_failed(IS_READ) from None
+
         if is_async:
-            return self._closing(response.aiter_bytes())
+            return self._close_on_exit(response.aiter_bytes())
         if is_blocking and not self._io.is_async:
-            return self._closing(as_async(response.iter_bytes()))
+            return self._close_on_exit(as_async(response.iter_bytes()))
         raise self._wrong_client()
 
     def _values_of(self, source: object) -> AsyncIterator[object]:
         if self._io.is_async and isinstance(source, AsyncIterable):
             self._stack.push_async_callback(_close, source)
-            return self._closing(aiter(source))
+            return self._close_on_exit(aiter(source))
         if isinstance(source, Iterable):
-            return self._closing(as_async(source))
+            return self._close_on_exit(as_async(source))
         raise TypeError(IS_ASYNC if isinstance(source, AsyncIterable) else NOT_STREAMING)
 
-    def _closing(self, iterator: T) -> T:
+    def _close_on_exit(self, iterator: T) -> T:
         if isinstance(iterator, AsyncGenerator):
             self._stack.push_async_callback(iterator.aclose)
         return iterator
@@ -186,8 +191,8 @@ class Reader:
 
 
 def _is_stream(value: object) -> bool:
-    """As Anthropic's tool runner yields one for each turn. An `encoder` might take it for an object."""
-    if _sdk.is_of_sdk(value):
+    """Whether a source's value is a nested stream. Anthropic's tool runner, for example, yields one for each turn."""
+    if _sdk.is_from_sdk(value):
         return isinstance(value, Iterator | AsyncIterable | AbstractContextManager | AbstractAsyncContextManager)
     return isinstance(value, Generator | AsyncIterable) or hasattr(value, "aiter_bytes")
 
