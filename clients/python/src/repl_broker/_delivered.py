@@ -1,4 +1,4 @@
-"""How far a client's subscriptions have delivered, so that a subscription that starts now repeats no message."""
+"""Remembers the newest delivered message, so that a subscription that starts now doesn't repeat earlier ones."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -20,7 +20,7 @@ class Position(NamedTuple):
 
 
 class Delivered:
-    """The position of the newest delivered message, and one more for each restore, across which there is no order.
+    """The position of the newest delivered message. Each restore adds one, as positions across it can't be compared.
 
     It needs no lock: a position is removed only after one that covers it has been added.
     """
@@ -38,6 +38,7 @@ class Delivered:
     def add(self, message: Message) -> None:
         if self.covers(message):
             return
+
         newest = Position(message.id, message.created_at)
         self._positions.add(newest)
         for other in self._positions.copy():

@@ -3,13 +3,15 @@
 It works on bytes, because `iter_lines` of httpx also ends a line at U+2028 and others that may occur in data.
 """
 
+import codecs
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-# The broker never exceeds it.
+# Bounds the parser's memory. The broker never sends a larger event.
 EVENT_BYTES_MAX = 16 * 1024 * 1024
 
+# How much text that isn't valid SSE is kept for an error message.
 STRAY_CHARS_MAX = 1_000
 
 LINE_END = re.compile(rb"\r\n|\n|\r")
@@ -19,7 +21,7 @@ class StreamEvent(NamedTuple):
     type: str
     data: str
     id: str
-    """The last one that the stream has set."""
+    """The most recent `id` field of the stream, which may come from an earlier event."""
 
 
 class Parser:
@@ -43,28 +45,34 @@ class Parser:
         """Yields the events that a chunk completes. Raises `ValueError` if one exceeds `EVENT_BYTES_MAX`."""
         if not chunk:
             return
+
+        # A CRLF may be split between two chunks.
         *ends, rest = LINE_END.split(chunk.removeprefix(b"\n") if self._is_after_cr else chunk)
         self._is_after_cr = chunk.endswith(b"\r")
+
         for end in ends:
             line = bytes(self._line) + end
             self._line.clear()
             if self._is_first_line:
-                line, self._is_first_line = line.removeprefix(b"\xef\xbb\xbf"), False
+                line = line.removeprefix(codecs.BOM_UTF8)
+                self._is_first_line = False
             if line:
                 self._take_field(line)
             elif event := self._take_event():
                 yield event
+
         self._line += rest
         if len(self._line) + len(self._data) > EVENT_BYTES_MAX:
             raise ValueError("an event is too large")
 
     def end(self) -> None:
-        """Takes the last line, which has no line end, and can't complete an event."""
+        """Parses an unterminated last line when the stream ends. Such a line can't complete an event."""
         self._take_field(bytes(self._line))
 
     def take_stray_text(self) -> str:
-        """The beginning of the lines since the last call that are neither a comment nor a field of the standard."""
-        text, self._stray = self._stray, ""
+        """Returns and clears the collected lines that were neither a comment nor a standard field."""
+        text = self._stray
+        self._stray = ""
         return text.removesuffix("\n")
 
     def _take_field(self, line: bytes) -> None:
@@ -83,6 +91,9 @@ class Parser:
                 self._stray = (self._stray + line.decode(errors="replace") + "\n")[:STRAY_CHARS_MAX]
 
     def _take_event(self) -> StreamEvent | None:
-        type, data = self._type or "message", self._data
-        self._type, self._data = "", bytearray()
+        type = self._type or "message"
+        data = self._data
+
+        self._type = ""
+        self._data = bytearray()
         return StreamEvent(type, data[:-1].decode(errors="replace"), self._id) if data else None

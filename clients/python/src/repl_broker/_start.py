@@ -1,8 +1,9 @@
 """Makes a subscription start at its first iteration, however long its stream takes to open.
 
-A node counts "now", a duration and a tail from the arrival of the request. So the client asks for a little more, finds
-the cluster time of its first iteration in the response, and skips what is older: see docs/protocol.md. Nodes before
-0.5.0 don't send that time. If they have anything from the margin, the client asks again with a margin of a round trip.
+A node interprets "now", a duration and a tail relative to the arrival of the request. So the client asks for some extra
+history (the *margin*), computes the cluster time of its first iteration from the header `Repl-Time`, and skips older
+messages: see docs/protocol.md. Nodes before 0.5.0 don't send that header. If such a node replays a message, the client
+can't tell its age, and reopens the stream with a margin of about one round trip.
 """
 
 import math
@@ -16,19 +17,20 @@ from datetime import UTC, datetime
 # If it takes longer, the stream is opened again.
 MARGIN = 1.0
 
-# Limits how many seconds of messages are replayed in vain. It is also the margin of a client's first stream.
+# The largest margin of a first request, in seconds. A client's first stream uses it, as no round trip is known yet.
 MARGIN_MAX = 5.0
 
 # After this much history from before the start, another round trip is likely to cost less than the rest.
 SKIPPED_CHARS_MAX = 32_000
 
-# A later request may take this many times as long as the previous one.
+# Without `Repl-Time`, the margin of a repeated request is this multiple of the previous round trip.
 ROUND_TRIP_FACTOR = 1.5
 
-# A tail that opens within this many seconds is taken as it is. Otherwise a burst just before could make it longer.
+# A stream with `tail` that opens within this many seconds is never reopened. Reopening it could deliver more than
+# `tail` messages of a burst that was published just before the start.
 TAIL_TOLERANCE = 0.1
 
-# No stream takes a year to open, so a longer duration is left to the broker.
+# A longer duration in `after` is sent unchanged, since the time to open the stream is negligible beside it.
 DURATION_MAX = 365 * 86_400
 
 UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
@@ -39,36 +41,44 @@ class Reopen(Exception):
 
 
 class Start:
-    """Where a subscription begins, until it has arrived there. Times are seconds of cluster time since 1970."""
+    """Tracks a subscription's starting point until its stream has reached it."""
 
     def __init__(self, seconds_ago: float, tail: int | None, acknowledged: str) -> None:
         self._began = _uptime() - seconds_ago
         self._tail = tail
-        self._is_prompt = self._continues_tail = False
+        self._opened_promptly = self._continues_tail = False
         self._is_in_past = seconds_ago > 0
         self._topics_with_gaps: set[str] = set()
         self._skipped_chars = 0
         self._may_skip_ahead = True
-        # A message up to this cursor is known to be older, whatever its time says.
-        self._older = "" if seconds_ago else acknowledged
+        # Messages up to this cursor are known to precede the start, whatever their timestamps say.
+        self._old_up_to = "" if seconds_ago else acknowledged
         self._time: float | None = None
-        """Never too late, and too early by at most the way back of a response."""
+        """The start in cluster time, as a Unix timestamp. It may be early by a response's transit time, never late."""
         self._round_trip: float | None = None
-        # These describe the latest request. It is exact if it reaches back no further than necessary.
-        self._requested_at, self._margin, self._is_exact = 0.0, math.inf, False
+
+        # These describe the latest request. It is *exact* if it uses what an earlier response has shown, and so asks
+        # for no more history than necessary.
+        self._requested_at = 0.0
+        self._margin = math.inf
+        self._is_exact = False
 
     @classmethod
     def now(cls, after: str | None, tail: int | None, acknowledged: str) -> "Start | None":
         """Returns `None` for a fixed start, such as a cursor. `acknowledged` is the cursor of an earlier publish."""
         if after in (None, "now"):
             return cls(0, tail, acknowledged)
+
         duration = re.fullmatch("([0-9]{1,9})(ms|s|m|h|d)", str(after))
         seconds = int(duration[1]) * UNIT_SECONDS[duration[2]] if duration else math.inf
         return cls(seconds, None, acknowledged) if tail is None and seconds <= DURATION_MAX else None
 
     def query(self, expected_round_trip: float = 0) -> dict[str, str]:
         """The parameters for the next request."""
-        self._requested_at, self._margin, self._is_exact = _uptime(), math.inf, self._round_trip is not None
+        self._requested_at = _uptime()
+        self._margin = math.inf
+        self._is_exact = self._round_trip is not None
+
         if self._tail is not None:
             return {"tail": str(self._tail)}
         if self._time is not None:
@@ -84,14 +94,17 @@ class Start:
         """Raises `Reopen` if the request took so long that the stream may begin too late."""
         now = _uptime()
         self._round_trip = now - self._requested_at
-        self._is_prompt = now - self._began < TAIL_TOLERANCE
-        # A later bound could exclude the message at which the tail was left.
+        self._opened_promptly = now - self._began < TAIL_TOLERANCE
+
+        # After `check_tail` has reopened the stream, a later start could skip the message that caused the reopening.
         if self._continues_tail:
             return
+
         with suppress(KeyError, ValueError):
             bound = datetime.fromisoformat(headers["Repl-Time"]).timestamp() - (now - self._began)
             # Each response gives a lower bound, so the highest one is the best.
             self._time = max(self._time or 0, math.floor(bound * 1000) / 1000)
+
         if self._round_trip > self._margin:
             raise Reopen
 
@@ -102,7 +115,10 @@ class Start:
         self._topics_with_gaps.update(topics)
 
     def wants_deletion(self, topic: str) -> bool:
-        """The broker also reports deletions from long before. One that took newer messages with it follows a gap."""
+        """Whether to deliver a topic's deletion, which may be from long before the start.
+
+        If the deletion has cost the subscription any messages, the broker has sent a gap before it.
+        """
         return self.wants_history or topic in self._topics_with_gaps
 
     @property
@@ -116,7 +132,7 @@ class Start:
 
     def is_old(self, id: str, created_at: datetime) -> bool:
         """Whether a message is from before the start. Raises `Reopen` if only the broker can tell."""
-        if is_at_or_before(id, self._older):
+        if is_at_or_before(id, self._old_up_to):
             return True
         if self._time is None and not self._is_exact:
             raise Reopen
@@ -135,20 +151,24 @@ class Start:
 
     def check_tail(self, id: str, created_at: datetime) -> None:
         """Raises `Reopen` at the first message after the start, which may have pushed others out of the tail."""
-        if is_at_or_before(id, self._older):
+        if is_at_or_before(id, self._old_up_to):
             return
-        if not self._is_prompt and self._time is not None and created_at.timestamp() >= self._time:
-            self._tail, self._continues_tail = None, True
+
+        is_after_start = self._time is not None and created_at.timestamp() >= self._time
+        if is_after_start and not self._opened_promptly:
+            self._tail = None
+            self._continues_tail = True
             raise Reopen
-        self._older = id
+        self._old_up_to = id
 
 
 def is_at_or_before(cursor: str, other: str) -> bool:
-    """Cursors of different epochs have no order."""
-    (epoch, _, position), (other_epoch, _, other_position) = cursor.partition("-"), other.partition("-")
+    """Compares two cursors of the form `EPOCH-POSITION`. Returns `False` if their epochs differ, as after a restore."""
+    epoch, _, position = cursor.partition("-")
+    other_epoch, _, other_position = other.partition("-")
     return bool(other) and epoch == other_epoch and (len(position), position) <= (len(other_position), other_position)
 
 
 def _uptime() -> float:
-    """Seconds on a clock that nobody can set. Where the system has one, it also counts while the machine sleeps."""
+    """Seconds on a monotonic clock. Where the system supports it, the clock keeps running during a suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()

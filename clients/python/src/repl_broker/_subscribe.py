@@ -19,7 +19,7 @@ from ._start import Reopen, Start
 # Missed heartbeats after which a connection counts as dead. One may still be in flight.
 HEARTBEATS_MISSED_MAX = 2
 
-# A gap names no more, and none if it could be any.
+# A gap lists at most this many topics. If its list is full or empty, any topic may be affected.
 GAP_TOPICS_MAX = 100
 
 BUFFERED = "the node answers, but its stream doesn't begin: a proxy seems to buffer it (docs/reverse-proxy.md)"
@@ -32,7 +32,8 @@ class Subscription:
         self._session = session
         self._attempts = Attempts(session)
         self._selection = {"topic": topics, "match": patterns}
-        self._after, self._tail = after, tail
+        self._after = after
+        self._tail = tail
         self._start: Start | None = None
         # What the client had delivered before the start. A lagging node may send it even after `Ready`.
         self._delivered_before = Delivered()
@@ -40,13 +41,14 @@ class Subscription:
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
         self._joiner = Joiner()
-        # The latest cursor from which a caller would miss no part that has been read.
+        # The newest cursor that is safe to resume from. It isn't advanced by the parts of an unfinished piece.
         self._resumable = after or ""
-        # The broker repeats the end of a named topic on each connection.
+        # The topics whose end was already delivered. The broker repeats `repl.end` on each connection.
         self._ended: set[str] = set()
 
     async def events(self) -> AsyncGenerator[Event, None]:
-        io, attempts = self._session.io, self._attempts
+        io = self._session.io
+        attempts = self._attempts
         self._start = Start.now(self._after, self._tail, self._session.acknowledged)
         if self._start and not self._start.wants_history:
             self._delivered_before = self._session.delivered.copy()
@@ -54,12 +56,15 @@ class Subscription:
         while True:
             await attempts.wait(Patience())
             async with attempts:
-                response, parser, has_begun = None, Parser(), False
+                response = None
+                parser = Parser()
+                has_begun = False
                 try:
                     silence = HEARTBEATS_MISSED_MAX * self._session.keep_alive
                     response = await attempts.open_stream(self._request(), silence)
                     if self._start:
                         self._start.check_response(response.headers)
+
                     async for chunk in io.chunks(response):
                         has_begun = True
                         for event in self._feed(parser, chunk):
@@ -72,35 +77,39 @@ class Subscription:
                     attempts.made_progress()
                     continue
                 except httpx.ReadTimeout:
-                    # If the probe is slow too, so is the link.
+                    # A silent stream and a quick probe indicate a buffering proxy. On a slow link, both would be slow.
                     if not has_begun and await attempts.probe(self._session.timeout / 4):
                         raise attempts.error("buffered", BUFFERED) from None
                     raise
                 finally:
                     if response:
                         await io.close(response)
+
                 raise attempts.error("ended", "the stream has ended", parser.retry)
 
     def _request(self) -> Request:
         given = {name: str(each) for name, each in [("after", self._after), ("tail", self._tail)] if each is not None}
         start = self._start.query(self._session.round_trip) if self._start else given
-        # The header takes precedence over `after` and `tail`.
-        headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": self._cursor} if self._cursor else {})
+
+        headers = {"Accept": "text/event-stream"}
+        if self._cursor:
+            # This header takes precedence over `after` and `tail`.
+            headers["Last-Event-ID"] = self._cursor
         return Request("GET", "/sse", {**self._selection, **start}, headers)
 
     def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
         try:
             for event in parser.feed(chunk):
                 data = parse(event.data)
-                for each in self._interpret(event, data) if self._is_wanted(event, data) else ():
-                    self._session.has_met_broker = True
-                    self._resumable = each.id
-                    if self._start:
-                        self._start.note_delivered()
-                    yield each
+                if self._is_wanted(event, data):
+                    for each in self._interpret(event, data):
+                        self._note_delivery(each)
+                        yield each
+
                 self._cursor = event.id or self._cursor
                 if not self._joiner.unfinished:
                     self._resumable = self._cursor or self._resumable
+
                 if event.type == "repl.auth":
                     self._attempts.discard_token()
                     raise self._attempts.error("ended", "the token has expired or was revoked")
@@ -110,10 +119,17 @@ class Subscription:
         except (ValueError, LookupError, TypeError) as error:
             raise self._attempts.error("not-a-broker", f"an event is unreadable: {error!r}") from error
 
+    def _note_delivery(self, event: Event) -> None:
+        self._session.has_met_broker = True
+        self._resumable = event.id
+        if self._start:
+            self._start.note_delivered()
+
     def _is_wanted(self, event: StreamEvent, data: dict[str, Any]) -> bool:
-        """Skips the events before the start, and notes when the stream has arrived there. May raise `Reopen`."""
+        """Returns `False` for events before the start, and clears `_start` once it is reached. May raise `Reopen`."""
         if not (start := self._start):
             return True
+
         match event.type:
             case "repl.ready":
                 self._start = None
@@ -136,15 +152,18 @@ class Subscription:
         id = event.id
         match event.type:
             case "repl.ready":
-                yield Ready(id=(self._joiner.unfinished and self._resumable) or id)
+                # Resuming from the middle of a piece would lose its first parts.
+                yield Ready(id=self._resumable if self._joiner.unfinished and self._resumable else id)
             case "repl.gap":
                 if data["reason"] == "epoch":
                     # The cluster may have been rolled back. Its replay is wanted in full, and it may reuse cursors.
                     self._delivered_before = Delivered()
                     self._session.acknowledged = ""
+
                 for topic in list(self._joiner.unfinished):
                     if topic in data["topics"] or len(data["topics"]) in (0, GAP_TOPICS_MAX):
                         del self._joiner.unfinished[topic]
+
                 yield Gap(
                     id=id,
                     requested=data["requested"],
@@ -171,12 +190,13 @@ class Subscription:
                     end=data.get("end", False),
                 )
                 if not self._delivered_before.covers(message):
-                    yield from self._joined(message)
+                    yield from self._join_parts(message)
                 if message.end:
                     yield self._end(id, message.topic)
 
-    def _joined(self, message: Message) -> Iterator[Message | Gap]:
-        id, topic = message.id, message.topic
+    def _join_parts(self, message: Message) -> Iterator[Message | Gap]:
+        id = message.id
+        topic = message.topic
         try:
             whole = self._joiner.take(message)
         except (ValueError, RecursionError) as error:
