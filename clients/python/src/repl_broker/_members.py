@@ -1,4 +1,4 @@
-"""Who is present."""
+"""Presence: the members of a topic, and whether a user is online."""
 
 from dataclasses import dataclass
 from datetime import datetime
@@ -27,15 +27,18 @@ class Member:
 async def get_members(session: Session, topic: str, patience: float) -> list[Member]:
     members: list[Member] = []
     path = f"/topics/{segment(topic)}/presence"
-    query, for_all_pages = {"limit": str(PAGE_MEMBERS_MAX)}, Patience(patience)
+    query = {"limit": str(PAGE_MEMBERS_MAX)}
+    total_patience = Patience(patience)
+
     while True:
         try:
-            page, after = await request(session, "GET", path, for_all_pages, _page, query=query)
+            page, after = await request(session, "GET", path, total_patience, _page, query=query)
         except RefusedError as error:
-            # A room that has neither a topic nor readers is not found, but has a count.
+            # If a topic with presence doesn't exist yet and has no readers, the broker answers 404 with a count of 0.
             if error.problem.get("count") == 0:
                 return []
             raise
+
         members += page
         if not after:
             return members

@@ -1,8 +1,10 @@
+"""Arguments that take either one string or several."""
+
 from collections.abc import Iterable
 from typing import TypeAlias
 
 Names: TypeAlias = str | Iterable[str]
-"""One or several."""
+"""A topic name, pattern or URL, or several of them."""
 
 
 def listed(*groups: Names) -> list[str]:

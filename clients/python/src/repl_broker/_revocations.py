@@ -1,4 +1,4 @@
-"""Revokes tokens, and lifts that."""
+"""Revokes tokens, and lifts revocations."""
 
 from ._patience import Patience
 from ._request import no_content, request
@@ -18,5 +18,5 @@ async def lift(session: Session, patience: float, **target: Id | None) -> None:
 
 
 def _fields(target: dict[str, Id | None]) -> dict[str, str]:
-    """The broker checks that there is exactly one."""
+    """The arguments that are set, as strings. The broker checks that exactly one of them is."""
     return {name: id_text(id) for name, id in target.items() if id is not None}

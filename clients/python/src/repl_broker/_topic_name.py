@@ -1,4 +1,4 @@
-"""Names of topics that are safe for any id. The TypeScript client makes the same."""
+"""Builds topic names that can safely contain any id. The TypeScript client builds the same names."""
 
 import re
 from typing import TypeAlias
@@ -10,7 +10,7 @@ Id: TypeAlias = str | int | UUID
 # The broker's limit.
 NAME_BYTES_MAX = 255
 
-# The escape itself, the separator, the wildcard, the start of `{sub}`, and what no name may contain.
+# The characters to escape: `%` itself, the level separator, the wildcard, the start of `{sub}`, and control characters.
 SPECIAL = re.compile(r"[%:*{\x00-\x1f\x7f-\x9f]")
 
 # The first character of a name that the broker reserves.
@@ -35,7 +35,7 @@ def topic_name(first: Id, /, *levels: Id) -> str:
 
 
 def id_text(id: Id) -> str:
-    """Refuses what many users would share, such as `None`."""
+    """Converts an id to a string. Rejects values such as `None`, which would give many users the same id."""
     if not isinstance(id, Id) or isinstance(id, bool) or id == "":
         raise TypeError(f"an id must be a whole number, a UUID or a text that isn't empty, not {id!r}")
     return str(id)

@@ -1,4 +1,4 @@
-"""The types of what a library of Standard Webhooks returns. Their keys are those of the JSON."""
+"""Types for the JSON body of a webhook request."""
 
 from typing import Any, Literal, NotRequired, TypedDict
 

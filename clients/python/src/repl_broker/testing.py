@@ -19,8 +19,8 @@ POLL_SECONDS = 0.01
 # The status of a shell that doesn't find a program.
 NOT_FOUND = 127
 
-# Runs the node until the input has a line or ends, as it does when the tests are killed. Then it prints the end of the
-# log, and deletes the directory. The TypeScript client has the same script.
+# Runs the node until standard input gets a line or closes, as it does when the test process is killed. Then it prints
+# the end of the log, and deletes the directory. The TypeScript client has the same script.
 SUPERVISOR = """
 directory=$1; shift
 "$@" >"$directory/log" 2>&1 &
@@ -85,7 +85,7 @@ def start_broker(
 
     flags = [f"--data-dir={directory / 'data'}", f"--ready-file={ready_file}"]
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("REPL_")}
-    # As variables, these take precedence over the file, but not over `env` and `args`.
+    # As environment variables, these override the settings file, but `env` and `args` override them.
     defaults = {
         "REPL_CONFIG": os.fspath(config or ""),
         "REPL_TEMPORARY": "true",
@@ -93,27 +93,30 @@ def start_broker(
         "REPL_PEER_LISTEN": "127.0.0.1:0",
         "REPL_LOG_FORMAT": "text",
     }
+
     supervisor = subprocess.Popen(
-        ["/bin/sh", "-c", SUPERVISOR, "sh", directory, _packaged(program) or program, *flags, *args],
+        ["/bin/sh", "-c", SUPERVISOR, "sh", directory, _find_packaged(program) or program, *flags, *args],
         env={**inherited, **defaults, **env, "REPL_TOKEN_SECRET": secret},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
-        # Ctrl-C must not end it before it has cleaned up.
+        # Ctrl-C must not kill the supervisor before it has cleaned up.
         start_new_session=True,
     )
+
     if url := _wait_for_url(ready_file, supervisor):
         return Broker(url, secret, supervisor)
     status = supervisor.returncode
     raise RuntimeError(_failure(os.fspath(program), status, _stop(supervisor)))
 
 
-def _packaged(program: str | os.PathLike[str]) -> str | None:
-    """The file of that name in the program's wheel. It is in the `PATH` only while its environment is activated."""
+def _find_packaged(program: str | os.PathLike[str]) -> str | None:
+    """Finds the binary in the package `repl-broker-cli`, whose virtual environment may not be on the `PATH`."""
     try:
         package = metadata.distribution("repl-broker-cli")
     except metadata.PackageNotFoundError:
         return None
+
     recorded = [file.locate() for file in package.files or [] if file.name == program]
     # `pip install --target` moves programs to `bin` after it has recorded their paths.
     moved = [package.locate_file(f"bin/{program}")] if program == "repl" else []
@@ -121,7 +124,7 @@ def _packaged(program: str | os.PathLike[str]) -> str | None:
 
 
 def _wait_for_url(ready_file: Path, supervisor: subprocess.Popen[bytes]) -> str | None:
-    """Counts its attempts, since tests may have stopped the clock."""
+    """Waits for the node's URL. It counts polls instead of reading the clock, which tests may have frozen."""
     for _ in range(round(START_SECONDS_MAX / POLL_SECONDS)):
         if supervisor.poll() is not None:
             break
@@ -132,7 +135,8 @@ def _wait_for_url(ready_file: Path, supervisor: subprocess.Popen[bytes]) -> str 
 
 
 def _stop(supervisor: subprocess.Popen[bytes]) -> str:
-    """Returns the end of the log. It sends a line, since a fork may hold the input open."""
+    """Stops the node, and returns the end of its log."""
+    # Closing standard input is not enough, since a forked process may hold it open.
     log, _ = supervisor.communicate(b"\n")
     return log.decode(errors="replace")
 
