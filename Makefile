@@ -144,7 +144,7 @@ client-crowd: ## Run 1,000 pages that poll, and 1,000 users with quotas, through
 		ARGS="tests/crowd.test.ts --reporter=verbose"
 
 # Modules whose tests compare texts with files.
-GOLDEN := problems scripts log::format:: reference:: cli:: config::
+GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: config::
 
 golden: ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)

@@ -4,7 +4,7 @@
 #   docker build --file deploy/docker/Dockerfile --tag repl .
 #   docker run --publish 127.0.0.1:7375:7375 --volume repl:/var/lib/repl repl --insecure
 #
-# tests/it/containers.rs checks the settings and the health check without a container. The image itself is not tested.
+# tests/it/operations/containers.rs checks the settings and the health check without a container. The image itself is not tested.
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -11,7 +11,7 @@
 #
 #   docker compose exec repl /usr/local/bin/repl token create --admin
 #
-# tests/it/containers.rs runs a node with these settings and this health check. The file has not been run in containers.
+# tests/it/operations/containers.rs runs a node with these settings and this health check. The file has not been run in containers.
 
 services:
   repl:

@@ -3,7 +3,7 @@
 #   openssl rand -hex 32 >cluster-secret
 #   docker compose up --build
 #
-# tests/it/containers.rs checks settings, ports and names without containers.
+# tests/it/operations/containers.rs checks settings, ports and names without containers.
 name: repl
 
 x-node: &node

@@ -14,7 +14,7 @@
 # Point your ingress at the Service `repl`, and narrow REPL_TRUSTED_PROXY below to its pods. Prometheus scrapes port 7377 of
 # each pod, which needs no token, and so is in no Service: `dns_sd_configs: [{names: [repl-peers.NAMESPACE.svc], type: A, port: 7377}]`.
 #
-# tests/it/containers.rs checks settings, names and ports without Kubernetes. The API server of Kubernetes 1.34 accepts both
+# tests/it/operations/containers.rs checks settings, names and ports without Kubernetes. The API server of Kubernetes 1.34 accepts both
 # files with strict validation, but their pods have not been run in a cluster.
 #
 # Scaling to 0 would delete all data. This refuses it. Creating it takes the rights of a cluster administrator; without it,

@@ -1,4 +1,4 @@
-//! Health evaluation and its events. `tests/it/health.rs` injects the faults into real clusters.
+//! Health evaluation and its events. `tests/it/operations/health.rs` injects the faults into real clusters.
 
 use std::time::Duration;
 

@@ -103,19 +103,19 @@ test('a full disk is amber until there is space', WITH_COMPILER, async (t) => {
 
 test('a node that lags is amber', WITH_COMPILER, async (t) => {
   // It applies entries that it hasn't flushed, until it needs a checkpoint.
-  const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE', {REPL_CHECKPOINT_BYTES: '4KiB'})
+  const {page, faulty, control} = await withFault(t, '../it/support/cluster/fsync.c', 'FSYNC_MODE', {REPL_CHECKPOINT_BYTES: '4KiB'})
   writeFileSync(control, 'hang')
   await expectBanner(page, AMBER, `Node ${faulty.id} is`, 'messages behind.', 'check its disk, CPU and network')
 })
 
 test('a disk that fails is amber, with its error', WITH_COMPILER, async (t) => {
-  const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE')
+  const {page, faulty, control} = await withFault(t, '../it/support/cluster/fsync.c', 'FSYNC_MODE')
   writeFileSync(control, 'fail')
   await expectBanner(page, AMBER, NO_REDUNDANCY, `Node ${faulty.id} has stopped after a storage error.`, 'Repair or replace its disk', 'Input/output error')
 })
 
 test('clock skew is amber', WITH_COMPILER, async (t) => {
-  const {page, faulty, control} = await withFault(t, '../it/cluster/wall_clock.c', 'CLOCK_AHEAD')
+  const {page, faulty, control} = await withFault(t, '../it/support/cluster/wall_clock.c', 'CLOCK_AHEAD')
   writeFileSync(control, '9000')
   await expectBanner(page, AMBER, `The clock of node ${faulty.id} is 2h`, 'Synchronize the clocks')
 })

@@ -8,11 +8,11 @@
     reason = "clippy allows these in tests, but doesn't take the helpers of a test crate for tests"
 )]
 
-#[path = "../it/cluster/client.rs"]
+#[path = "../it/support/cluster/client.rs"]
 #[allow(dead_code, reason = "tests/it uses the rest")]
 mod client;
 mod user;
-#[path = "../it/cluster/wait.rs"]
+#[path = "../it/support/cluster/wait.rs"]
 mod wait;
 
 use std::alloc::System;

@@ -328,7 +328,7 @@ fn a_downward_import_passes() {
     );
     check_sample(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
     check_sample(check, "src/lib.rs", "pub mod http;", &[]);
-    check_sample(check, "tests/it/cli.rs", "use repl::server::Started;", &[]);
+    check_sample(check, "tests/it/commands/usage.rs", "use repl::server::Started;", &[]);
 }
 
 #[test]

@@ -18,7 +18,8 @@ const TAGS: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX"
 const SLEEP: &str = concat!("sle", "ep(");
 
 /// These sleep because time is their input: the duration of a fault, the rate of a client, the latency of a server.
-const MAY_SLEEP: [&str; 3] = ["tests/it/busy_leader.rs", "tests/it/chaos/", "tests/it/cluster/receiver.rs"];
+const MAY_SLEEP: [&str; 3] =
+    ["tests/it/replication/busy_leader.rs", "tests/it/chaos/", "tests/it/support/cluster/receiver.rs"];
 
 /// Ways to look up a field of a JSON value by its name, which gives null once the field is renamed. Clippy finds an index that
 /// isn't a literal, as long as its lint is on.
@@ -97,13 +98,13 @@ fn a_command_that_looks_up_a_field_by_name_is_found() {
 fn a_test_that_sleeps_is_found() {
     let sleep = format!("tokio::time::{SLEEP}second).await;");
     let expected = |file: &str, line: u32| format!("{file}:{line}: tests wait for a condition, with a deadline");
-    check_sample(check, "tests/it/cli.rs", &sleep, &[&expected("tests/it/cli.rs", 1)]);
+    check_sample(check, "tests/it/commands/usage.rs", &sleep, &[&expected("tests/it/commands/usage.rs", 1)]);
     let in_tests = format!("\n#[cfg(test)]\nmod tests {{ {sleep} }}");
     check_sample(check, "src/rpc/peer.rs", &in_tests, &[&expected("src/rpc/peer.rs", 3)]);
     check_sample(check, "src/rpc/peer.rs", &sleep, &[]);
     check_sample(
         check,
-        "tests/it/cli.rs",
+        "tests/it/commands/usage.rs",
         &format!("#[tokio::test(start_paused = true)]\nasync fn f() {{ {sleep} }}"),
         &[],
     );

@@ -7,7 +7,7 @@ use super::history::{Message, StoredState};
 use super::testbed::Testbed;
 use super::topics::{self, Topics};
 use super::violation::Violation;
-use crate::cluster::{Client, Node, Subscriber, Subscription, wait_until};
+use crate::support::cluster::{Client, Node, Subscriber, Subscription, wait_until};
 
 /// `repl backup save -` into a pipe that nobody reads. Dropping it ends the command.
 pub(super) struct StalledBackup(Child);

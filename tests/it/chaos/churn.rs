@@ -12,7 +12,7 @@ use super::testbed::Testbed;
 use super::topics;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::wait_until;
+use crate::support::cluster::wait_until;
 
 /// Matches the topics that are deleted.
 pub(super) const DELETED_PATTERN: &str = "deleted:*";

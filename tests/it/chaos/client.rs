@@ -1,7 +1,7 @@
 //! The workloads' HTTP client.
 //!
 //! It drives hyper's connections directly, because a scenario needs three things that reqwest, and so
-//! [`crate::cluster::Client`], doesn't offer: small receive buffers, control over which connection a request uses, and
+//! [`crate::support::cluster::Client`], doesn't offer: small receive buffers, control over which connection a request uses, and
 //! certainty about whether a failed request was sent.
 
 use std::collections::HashMap;
@@ -26,7 +26,7 @@ use tokio_util::either::Either;
 use super::context::{Context, backend_token};
 use super::scenario::{Protocol, one_of};
 use super::violation::Violation;
-use crate::cluster::{POLL_INTERVAL, Response};
+use crate::support::cluster::{POLL_INTERVAL, Response};
 
 /// A client tries another node after these timeouts. The second is longer than `--publish-timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use super::fault::FaultPhase;
 use super::topics::{Topics, text};
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{DEADLINE, with_timeout};
+use crate::support::cluster::{DEADLINE, with_timeout};
 
 /// The check prolongs a phase until the subscribers have moved. Shorter phases are exempt, so that brief faults remain.
 const PHASE_MIN: Duration = Duration::from_secs(7);

@@ -18,7 +18,7 @@ use super::testbed::Testbed;
 use super::this_build;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{DEADLINE, Node, POLL_INTERVAL, within};
+use crate::support::cluster::{DEADLINE, Node, POLL_INTERVAL, within};
 
 /// How long an ephemeral node may be silent before the leader removes it.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::client::{Request, WorkloadClient};
 use super::coverage::CoveragePoint;
-use crate::cluster::{Event, Parser};
+use crate::support::cluster::{Event, Parser};
 
 // The defaults of the clients: see clients/ts/src/context.ts.
 const SILENCE_MAX: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use super::client::{Request, WorkloadClient};
 use super::event_source::EventSource;
 use super::history::{HubHistory, Update};
 use super::worker::Worker;
-use crate::cluster::{hub, with_timeout};
+use crate::support::cluster::{hub, with_timeout};
 
 const PUBLISHERS: usize = 2;
 

@@ -1,7 +1,7 @@
 //! Mutation tests of the chaos test: clusters that break a guarantee on purpose, which the checker has to detect.
 //!
-//! The broker itself has no switch for this. Its responses are changed by a [proxy](crate::cluster::BuggyProxy), and
-//! its fsync calls are [intercepted](crate::cluster::FsyncFaults).
+//! The broker itself has no switch for this. Its responses are changed by a [proxy](crate::support::cluster::BuggyProxy), and
+//! its fsync calls are [intercepted](crate::support::cluster::FsyncFaults).
 
 use fastrand::Rng;
 
@@ -16,7 +16,7 @@ use super::testbed::Testbed;
 use super::this_build;
 use super::topics::Topics;
 use super::violation::Violation;
-use crate::cluster::{Bug, BuggyProxy, FsyncFaults, Node, wait_until, with_timeout};
+use crate::support::cluster::{Bug, BuggyProxy, FsyncFaults, Node, wait_until, with_timeout};
 
 const VOTERS: usize = 3;
 

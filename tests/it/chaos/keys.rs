@@ -16,8 +16,8 @@ use super::testbed::Testbed;
 use super::topics;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{wait_until, with_timeout};
-use crate::erasure::files_with;
+use crate::support::cluster::{wait_until, with_timeout};
+use crate::support::files::files_with;
 
 /// Each topic keeps at least this many of its newest keys, under either limit.
 pub(super) const KEPT: u64 = 500;

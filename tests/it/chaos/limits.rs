@@ -13,7 +13,7 @@ use super::testbed::Testbed;
 use super::topics::text;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{wait_until, with_timeout};
+use crate::support::cluster::{wait_until, with_timeout};
 
 /// More than the users of [`super::presence`] need in total.
 const MEMBERS: u64 = 32;

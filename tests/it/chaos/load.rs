@@ -16,7 +16,7 @@ use super::scenario::{Feature, one_of};
 use super::stalls::Activity;
 use super::topics::Topics;
 use super::worker::Worker;
-use crate::cluster::with_timeout;
+use crate::support::cluster::with_timeout;
 
 const PUBLISHERS: usize = 6;
 

@@ -19,7 +19,7 @@ use super::testbed::Testbed;
 use super::topics::{position, text};
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{wait_until, with_timeout};
+use crate::support::cluster::{wait_until, with_timeout};
 
 /// The kind of each topic, by its number. Adjacent topics share a page of the topic table and a row of the index.
 const KINDS: [&str; 8] = ["kept", "last", "kept", "aging", "kept", "last", "deleted", "idle"];

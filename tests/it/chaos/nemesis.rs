@@ -23,10 +23,12 @@ use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::violation::Violation;
 use super::{backup, late_commands, outbox, quiescence, small_topics};
-use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within};
-use crate::damage::{Damage, files_by_kind};
-use crate::ext4::Ext4;
-use crate::storage::holds_messages;
+use crate::support::cluster::{
+    Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within,
+};
+use crate::support::ext4::Ext4;
+use crate::support::files::{Damage, files_by_kind};
+use crate::support::store::holds_messages;
 
 /// How many requests must be acknowledged during faults that leave a majority, and after every phase.
 const ACKS: usize = 20;

@@ -18,7 +18,7 @@ use super::testbed::Testbed;
 use super::topics;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{Postgres, wait_until};
+use crate::support::cluster::{Postgres, wait_until};
 
 /// The broker's role, which has only the documented grants.
 pub(super) const ROLE: &str = "broker";

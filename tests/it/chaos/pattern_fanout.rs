@@ -18,7 +18,7 @@ use super::testbed::Testbed;
 use super::topics::text;
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{DEADLINE, with_timeout};
+use crate::support::cluster::{DEADLINE, with_timeout};
 
 /// Subscribers with the same pattern: enough for the broker to form a write group on at least one node.
 const IDENTICAL_READERS: usize = 24;

@@ -8,7 +8,7 @@ use super::client::WorkloadClient;
 use super::event_source::EventSource;
 use super::topics::{position, texts};
 use super::violation::Violation;
-use crate::cluster::Message;
+use crate::support::cluster::Message;
 
 /// Every reader also subscribes to this topic. The value of each message is the number of the round that it ends.
 pub(super) const ROUNDS: &str = "many:rounds:kept";

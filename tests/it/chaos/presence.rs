@@ -18,7 +18,7 @@ use super::testbed::Testbed;
 use super::topics::{self, text};
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{Client, poll_until, wait_until, within};
+use crate::support::cluster::{Client, poll_until, wait_until, within};
 
 const ROOMS: [&str; 2] = ["presence:a", "presence:b"];
 const LOG: &str = "presence:log";

@@ -11,7 +11,7 @@ use super::history::{Attempt, History, Message, Outcome};
 use super::scenario::Feature;
 use super::topics::{position, text};
 use super::violation::Violation;
-use crate::cluster::{POLL_INTERVAL, Response};
+use crate::support::cluster::{POLL_INTERVAL, Response};
 
 /// A sampled trace context. Nodes of all builds must accept it from each other.
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01";

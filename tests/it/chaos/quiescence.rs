@@ -15,9 +15,9 @@ use super::stalls::{self, Activity};
 use super::testbed::Testbed;
 use super::violation::Violation;
 use super::{pattern_fanout, presence, topics};
-use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
-use crate::erasure::files_with;
-use crate::storage::holds_messages;
+use crate::support::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
+use crate::support::files::files_with;
+use crate::support::store::holds_messages;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

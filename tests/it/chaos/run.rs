@@ -30,7 +30,7 @@ use super::topics::{self, Topics};
 use super::violation::Violation;
 use super::worker::Worker;
 use super::{backup, competing_writers, limits, quiescence, revocations, streamed_responses};
-use crate::cluster::{Usage, with_timeout};
+use crate::support::cluster::{Usage, with_timeout};
 
 pub(super) struct Run {
     client: WorkloadClient,

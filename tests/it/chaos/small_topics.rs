@@ -6,7 +6,7 @@ use serde_json::json;
 use super::client::{Request, WorkloadClient};
 use super::scenario::{KIB, MIB};
 use super::testbed::Testbed;
-use crate::cluster::{wait_until, with_timeout};
+use crate::support::cluster::{wait_until, with_timeout};
 
 const REQUESTS: usize = 5;
 const REQUEST_LINES: usize = 1000;

@@ -16,7 +16,7 @@ use super::scenario::{Feature, Pace, Retention, one_of};
 use super::topics::{self, Topics, position, texts};
 use super::violation::Violation;
 use super::worker::Worker;
-use crate::cluster::{self, Event};
+use crate::support::cluster::{self, Event};
 
 /// Enough for the broker to form a write group on at least one node.
 const POPULAR_SUBSCRIBERS: usize = 24;

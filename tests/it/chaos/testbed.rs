@@ -21,9 +21,11 @@ use super::topics::{self, Topics, position, text};
 use super::violation::Violation;
 use super::webhook::Webhook;
 use super::{late_commands, outbox};
-use crate::ca::TestCa;
-use crate::cluster::{Client, Cluster, ClusterView, FsyncFaults, Message, Network, Node, Postgres, hub, wait_until};
-use crate::ext4::{Ext4, PowerSwitch};
+use crate::support::ca::TestCa;
+use crate::support::cluster::{
+    Client, Cluster, ClusterView, FsyncFaults, Message, Network, Node, Postgres, hub, wait_until,
+};
+use crate::support::ext4::{Ext4, PowerSwitch};
 
 /// The largest size that a fault grows the cluster to.
 pub(super) const NODES_MAX: usize = 5;

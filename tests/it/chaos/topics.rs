@@ -9,7 +9,7 @@ use super::coverage::CoveragePoint;
 use super::history::Message;
 use super::scenario::{Retention, Scenario};
 use super::violation::Violation;
-use crate::cluster;
+use crate::support::cluster;
 
 /// Matches all topics of [`Topics`].
 pub(super) const PATTERN: &str = "chaos:*";

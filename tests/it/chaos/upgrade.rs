@@ -14,7 +14,7 @@ use super::runner::describe_failure;
 use super::scenario::{Feature, Pace, Scenario};
 use super::testbed::Testbed;
 use super::{numbers, print_progress, this_build};
-use crate::cluster::{Cluster, Response, wait_until};
+use crate::support::cluster::{Cluster, Response, wait_until};
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]

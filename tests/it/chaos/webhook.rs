@@ -18,7 +18,7 @@ use super::scenario::{ReceiverMode, Scenario};
 use super::stalls::{Activity, ProgressTracker};
 use super::topics::{self, Topics, position};
 use super::violation::Violation;
-use crate::cluster::{Message, Receiver, WebhookRequest, wait_until};
+use crate::support::cluster::{Message, Receiver, WebhookRequest, wait_until};
 
 // From docs/webhook.md.
 const MESSAGES_MAX: usize = 100;

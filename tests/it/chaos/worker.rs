@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cluster::{DEADLINE, within};
+use crate::support::cluster::{DEADLINE, within};
 
 /// A background task of a workload. Dropping it aborts the task.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ mod secrets;
 use std::fs;
 
 use super::{Database, PASSWORD, ROLE, wait_for_failure, wait_for_orders, wait_until_resolved};
-use crate::ca::TestCa;
-use crate::cli::repl;
-use crate::cluster::Cluster;
+use crate::support::ca::TestCa;
+use crate::support::cluster::Cluster;
+use crate::support::program::repl;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

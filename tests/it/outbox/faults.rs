@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::env;
 
 use super::{Database, ROLE, wait_for_failure, wait_for_orders};
-use crate::cluster::{Cluster, Event, Message, Observation, Subscriber, Subscription, wait_until};
-use crate::restoring::{recover, roll_back, snapshot};
+use crate::support::backup::{recover, roll_back, snapshot};
+use crate::support::cluster::{Cluster, Event, Message, Observation, Subscriber, Subscription, wait_until};
 
 /// Raises one of eight counters, and publishes its new value. A tenth publish a 0, too, and are rolled back.
 const SCRIPT: &str = r"

@@ -8,7 +8,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Database, wait_for_failure, wait_for_orders};
-use crate::cluster::wait_until;
+use crate::support::cluster::wait_until;
 
 /// At the default of 20 polls a second.
 const POLLS_A_MONTH: u64 = 20 * 86_400 * 30;

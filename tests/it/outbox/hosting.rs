@@ -1,7 +1,7 @@
 //! Databases as they are hosted: an empty read counts only if it could have seen a row.
 
 use super::{Database, ROLE, wait_for_failure, wait_for_orders, wait_until_resolved};
-use crate::cluster::wait_until;
+use crate::support::cluster::wait_until;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]

@@ -13,7 +13,7 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, PgBouncer, Postgres, wait_until};
+use crate::support::cluster::{Cluster, PgBouncer, Postgres, wait_until};
 
 const ROLE: &str = "broker";
 const PASSWORD: &str = "hunter2-of-the-outbox";

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Database, finding, wait_for_orders, wait_until_resolved};
-use crate::cluster::{Subscriber, wait_until};
+use crate::support::cluster::{Subscriber, wait_until};
 
 /// The columns `topic`, `value`, `type` and `headers`, and how the reason starts.
 const REFUSED: [(&str, &str); 13] = [

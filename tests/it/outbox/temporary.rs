@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Stdio;
 
 use super::{Database, wait_for_failure, wait_for_orders};
-use crate::cli::{Running, repl, reserve_ports};
-use crate::cluster::{Client, Cluster, wait_until};
+use crate::support::cluster::{Client, Cluster, wait_until};
+use crate::support::program::{Running, repl, reserve_ports};
 
 /// The file of a cluster in production. A temporary node can't start with any of these settings but the policy.
 const FILE: &str = r#"

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{Database, finding, wait_until_resolved};
-use crate::cluster::{Cluster, Receiver, STABLE_LEADER, Subscriber, wait_until, with_timeout};
+use crate::support::cluster::{Cluster, Receiver, STABLE_LEADER, Subscriber, wait_until, with_timeout};
 
 impl Database {
     /// New topics keep one message.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use self::code::ErrorCode;
-use super::{page, wrapped};
+use super::markdown::{page, wrapped};
 
 #[allow(dead_code, reason = "the library doesn't export its catalogue of errors")]
 #[path = "../../../src/http/code.rs"]

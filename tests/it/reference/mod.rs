@@ -1,6 +1,7 @@
 //! The pages of docs/reference are generated from the code. These tests fail when one is out of date, and `make golden` writes it.
 
 mod api;
+mod markdown;
 mod output;
 
 use std::collections::BTreeMap;
@@ -11,30 +12,11 @@ use repl::config::{CONFIG, Fallback, Kind, SETTINGS, Setting};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
-use crate::cli::stdout_of;
-use crate::cluster::{Cluster, Subscriber, wait_until};
-use crate::golden;
-use crate::repository::read;
-
-/// The beginning of a page.
-fn page(title: &str, about: &str) -> String {
-    format!("# {title}\n\n{about}\n\n*Generated from the code by `make golden`.*\n")
-}
-
-/// Wraps a paragraph at the width of the other pages. Lines after the first begin with `indent`.
-fn wrapped(text: &str, indent: &str) -> String {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let line = lines.last_mut().expect("at least one line");
-        if !line.is_empty() && line.chars().count() + word.chars().count() >= 120 {
-            lines.push(format!("{indent}{word}"));
-        } else {
-            *line += if line.is_empty() { "" } else { " " };
-            *line += word;
-        }
-    }
-    lines.join("\n") + "\n"
-}
+use self::markdown::{page, wrapped};
+use crate::support::cluster::{Cluster, Subscriber, wait_until};
+use crate::support::golden;
+use crate::support::program::stdout_of;
+use crate::support::repository::read;
 
 #[test]
 fn the_settings_page_is_up_to_date() {

@@ -5,10 +5,10 @@ use std::fs;
 
 use serde_json::{Map, Value, json};
 
-use super::page;
-use crate::cli::{repl, run_command};
-use crate::cluster::{Cluster, wait_until};
-use crate::golden;
+use super::markdown::page;
+use crate::support::cluster::{Cluster, wait_until};
+use crate::support::golden;
+use crate::support::program::{repl, run_command};
 
 /// The fields of a document, with placeholders that show the type of each value.
 fn shape(document: &Value) -> Value {

@@ -21,8 +21,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster, hub, with_timeout};
-use crate::repository::root;
+use crate::support::cluster::{Client, Cluster, hub, with_timeout};
+use crate::support::repository::root;
 
 const RELEASED: [&str; 7] = ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100"];
 

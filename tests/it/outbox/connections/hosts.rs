@@ -2,8 +2,8 @@
 
 use std::net::TcpListener;
 
-use crate::cluster::ReservedAddress;
 use crate::outbox::{Database, PASSWORD, ROLE, wait_for_failure, wait_for_orders};
+use crate::support::cluster::ReservedAddress;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use crate::cli::repl;
+use crate::support::program::repl;
 
 fn check(command: &mut Command, expected: &str) {
     let output = command.output().expect("it runs");

@@ -1,0 +1,6 @@
+//! Backups, and disaster recovery with `repl backup restore` and `repl recover`.
+
+mod diverged_volumes;
+mod overwriting;
+mod recover_command;
+mod save_and_restore;

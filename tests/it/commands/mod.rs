@@ -1,0 +1,15 @@
+//! The command line, as people and scripts use it.
+
+mod backends;
+mod check;
+mod clients;
+mod config;
+mod context;
+mod file_encodings;
+mod hangup;
+mod pipelines;
+mod proxy_variables;
+mod reverse_proxy;
+mod top;
+mod usage;
+mod user;

@@ -1,0 +1,14 @@
+//! Nodes that start, stop, join a cluster and leave it.
+
+mod administration;
+mod bootstrap;
+mod bootstrap_mistakes;
+mod drain;
+mod ephemeral;
+mod lifecycle;
+mod membership;
+mod planned_stop;
+mod replacement;
+mod rollout;
+mod scaling;
+mod slow_start;

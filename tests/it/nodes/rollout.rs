@@ -1,0 +1,118 @@
+//! What orchestrators do: nodes are stopped, wiped and replaced one by one, as soon as the last one is ready.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::json;
+
+use crate::support::cluster::{Cluster, ClusterView, FsyncFaults, Node, STABLE_LEADER, wait_until};
+use crate::support::health::at;
+
+fn voters(view: &ClusterView) -> Vec<u64> {
+    view.ids(|member| member.role != "learner")
+}
+
+#[tokio::test]
+async fn a_node_with_a_new_disk_is_not_ready_before_it_has_replaced_its_former_self() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.allow_rejoining();
+    let client = cluster.client.clone();
+    client.ensure_topic(cluster.url(0), "orders").await;
+    let message = client.publish(cluster.url(0), "orders", json!("before")).await;
+    for node in (0..3).rev() {
+        assert_eq!(cluster.nodes[node].stop().await, Some(0));
+        cluster.nodes[node].wipe();
+        cluster.nodes[node].start().await;
+        client.wait_for_readyz(cluster.url(node), 200).await;
+        assert_eq!(voters(&client.view(cluster.url(node)).await.expect("it serves")), cluster.ids());
+    }
+    cluster.wait_until_replicated("orders", &[message]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Linux, for LD_PRELOAD"]
+async fn a_node_that_is_stopped_lets_a_learner_replace_a_lost_voter_first() {
+    let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
+    let disk = FsyncFaults::new(&cluster.path(""));
+    let (client, lost) = (cluster.client.clone(), cluster.id(2));
+    cluster.nodes[2].kill();
+    cluster.nodes[2].wipe();
+    // So that it is a learner for a while.
+    disk.delay(Duration::from_millis(400));
+    cluster.nodes[2].set_fsync_faults(disk);
+    cluster.nodes[2].spawn();
+    let has_joined = |view: &ClusterView| view.ids(|_| true).iter().any(|id| *id > lost);
+    client.wait_for_view(cluster.url(1), "it has joined", has_joined).await;
+    assert_eq!(cluster.nodes[1].stop().await, Some(0));
+    client.ensure_topic(cluster.url(0), "orders").await;
+    assert!(!voters(&client.view(cluster.url(0)).await.expect("it serves")).contains(&lost));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_replacement_at_a_new_address_serves_but_is_not_ready_until_the_dead_voter_is_removed() {
+    let mut cluster = Cluster::of(3).await;
+    let (client, dead) = (cluster.client.clone(), cluster.id(2).to_string());
+    cluster.nodes[2].kill();
+    let new = cluster.join().await;
+    let (text, advice) = (format!("while node {dead} is down."), format!("run `repl cluster remove {dead}`"));
+    at(&cluster, 0).wait_for_fault("rollout_held", "warning", &text, &advice).await;
+    client.get(cluster.url(new), "/readyz").await.expect(503);
+    client.ensure_topic(cluster.url(new), "orders").await;
+
+    cluster.nodes[0].admin(&["remove", &dead]).await;
+    client.wait_for_readyz(cluster.url(new), 200).await;
+    // A later failure doesn't take it out of the load balancer.
+    cluster.nodes[1].kill();
+    at(&cluster, new).wait_for_fault("node_down", "warning", " is down.", "Start it again.").await;
+    client.wait_for_readyz(cluster.url(new), 200).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_first_node_takes_no_writes_as_a_second_cluster_while_the_old_members_call_it() {
+    let mut cluster = Cluster::with(3, &["--auto-create", "--publish-timeout", "1s"]).await;
+    let client = cluster.client.clone();
+    cluster.nodes[0].kill();
+    cluster.nodes[0].wipe();
+    cluster.nodes[0].start().await;
+    let text = format!("but cluster {} calls it as a member.", cluster.nodes[1].startup_info().cluster);
+    at(&cluster, 0).wait_for_fault("two_clusters", "critical", &text, "`--join`, not `--bootstrap`").await;
+    client.get(cluster.url(0), "/readyz").await.expect(503);
+    client.send(client.publish_request(cluster.url(0), "orders", &json!(1))).await.expect(503);
+    let text = "is gone, and a second cluster runs at its address.";
+    at(&cluster, 1).wait_for_fault("node_down", "warning", text, "`--join`, not `--bootstrap`").await;
+
+    // As after a restore, when the old cluster is given up.
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    client.publish(cluster.url(0), "orders", json!(1)).await;
+}
+
+#[tokio::test]
+async fn an_empty_node_that_can_not_join_is_reported_as_such() {
+    let mut cluster = Cluster::of(3).await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    cluster.nodes[2].wipe();
+    cluster.nodes[2].spawn();
+    wait_until("the first node names the cause", async || {
+        let health = cluster.client.get(cluster.url(0), "/cluster").await.text;
+        (health.contains("has lost its data.") && health.contains("without a majority")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_down_blocks_no_format_that_it_can_read() {
+    let mut cluster = Cluster::of(3).await;
+    let (client, known) = (cluster.client.clone(), format!("node {} ", cluster.id(2)));
+    let is_saved = || std::fs::read_to_string(cluster.nodes[0].data_dir().join("formats")).ok();
+    wait_until("the first node has saved it", async || is_saved().filter(|text| text.contains(&known))).await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    // The second node has to learn it from the first.
+    let _ = std::fs::remove_file(cluster.nodes[1].data_dir().join("formats"));
+    cluster.nodes[0].spawn();
+    cluster.nodes[1].start().await;
+    let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", cluster.url(1))).json(&json!({}));
+    let response = client.send_with_retries(policy).await;
+    assert!(response.status < 300, "{response:?}");
+}

@@ -1,0 +1,11 @@
+//! Running the broker in production: deployment, monitoring and endurance.
+
+mod blocked_log;
+mod containers;
+mod deploy;
+mod embedding;
+mod health;
+mod metrics;
+mod service_manager;
+mod soak;
+mod traces;

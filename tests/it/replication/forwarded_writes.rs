@@ -1,0 +1,125 @@
+//! A write that a follower forwards twice takes effect once, however late its first copy arrives.
+
+use reqwest::Method;
+use serde_json::json;
+use tokio::task::JoinHandle;
+
+use crate::support::cluster::{
+    Cluster, HeldRequest, HoldingLink, ReservedAddress, Response, STABLE_LEADER, wait_until,
+};
+use crate::support::topics::delete;
+
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
+const SUCCESSOR: usize = 2;
+
+/// The writes that a follower retries, and that create their topic.
+#[derive(Clone, Copy, Debug)]
+enum Write {
+    Creation,
+    PublishWithKey,
+}
+
+impl Write {
+    const ALL: [Self; 2] = [Self::Creation, Self::PublishWithKey];
+
+    fn topic(self) -> String {
+        format!("{self:?}")
+    }
+}
+
+/// Three nodes. The followers reach the leader through the link.
+struct Scenario {
+    cluster: Cluster,
+    link: HoldingLink,
+}
+
+impl Scenario {
+    async fn new() -> Self {
+        let arguments = [&STABLE_LEADER[..], &["--auto-create", "--publish-timeout", "30s"]].concat();
+        let mut cluster = Cluster::without_nodes(&arguments);
+        let listen = ReservedAddress::new();
+        let link = HoldingLink::to(listen.address.clone()).await;
+
+        cluster.add(&["--bootstrap", "--peer-listen", &listen.address, "--advertise-peer", &link.address]).await;
+        cluster.join().await;
+        cluster.join().await;
+        cluster.wait_for_voters(3).await;
+        Self { cluster, link }
+    }
+
+    /// Sends a write to the follower. Returns the first copy that it forwards, and its eventual response.
+    async fn begin(&self, write: Write) -> (HeldRequest, JoinHandle<Response>) {
+        let client = self.cluster.client.clone();
+        let url = self.cluster.url(FOLLOWER);
+        let topic = write.topic();
+        let request = match write {
+            Write::Creation => client.request(Method::POST, &format!("{url}/topics")).json(&json!({ "name": topic })),
+            Write::PublishWithKey => client.publish_request(url, &topic, &json!(1)).header("Idempotency-Key", "one"),
+        };
+
+        let held = self.link.hold(&topic);
+        let response = tokio::spawn(async move { client.send(request).await });
+        (held.await, response)
+    }
+
+    async fn elect(&self, node: usize) {
+        self.cluster.nodes[node].admin(&["transfer-leader", &self.cluster.id(node).to_string()]).await;
+    }
+
+    async fn undo(&self, write: Write) {
+        delete(&self.cluster.client, self.cluster.url(LEADER), &write.topic()).await;
+    }
+
+    /// Whether the write's topic exists, once the leader has committed everything that it has received.
+    async fn is_in_effect(&self, write: Write) -> bool {
+        let url = self.cluster.url(LEADER);
+        self.cluster.client.publish(url, "barrier", json!(0)).await;
+        self.cluster.client.get(url, &format!("/topics/{}", write.topic())).await.status != 404
+    }
+}
+
+#[tokio::test]
+async fn a_copy_from_an_earlier_term_has_no_effect() {
+    let scenario = Scenario::new().await;
+    for write in Write::ALL {
+        let (mut first_copy, response) = scenario.begin(write).await;
+        scenario.elect(SUCCESSOR).await;
+        response.await.unwrap().expect(201);
+        scenario.undo(write).await;
+
+        scenario.elect(LEADER).await;
+        first_copy.deliver().await;
+        first_copy.disconnect_caller().await;
+        assert!(!scenario.is_in_effect(write).await, "{write:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_copy_on_an_earlier_connection_has_no_effect() {
+    let scenario = Scenario::new().await;
+    for write in Write::ALL {
+        let (mut first_copy, response) = scenario.begin(write).await;
+        first_copy.disconnect_caller().await;
+        response.await.unwrap().expect(201);
+        scenario.undo(write).await;
+
+        first_copy.deliver().await;
+        assert!(!scenario.is_in_effect(write).await, "{write:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_another_client_has_undone_is_not_retried() {
+    let scenario = Scenario::new().await;
+    for write in Write::ALL {
+        let (mut first_copy, response) = scenario.begin(write).await;
+        first_copy.deliver().await;
+        wait_until("the write takes effect", async || scenario.is_in_effect(write).await.then_some(())).await;
+        scenario.undo(write).await;
+
+        first_copy.disconnect_caller().await;
+        response.await.unwrap().expect(504);
+        assert!(!scenario.is_in_effect(write).await, "{write:?}");
+    }
+}

@@ -1,0 +1,10 @@
+//! Elections, and the consistency of reads and writes across nodes.
+
+mod busy_leader;
+mod clocks;
+mod consistent_reads;
+mod digest;
+mod failover;
+mod forwarded_writes;
+mod isolation;
+mod slow_disk;

@@ -1,0 +1,11 @@
+//! Authentication, permissions, TLS, and the limits that protect a node from its clients.
+
+mod connection_limits;
+mod forward_auth;
+mod guards;
+mod hostile_input;
+mod registry_limits;
+mod revocations;
+mod secrets;
+mod tls;
+mod tokens;

@@ -1,0 +1,59 @@
+//! Saves backups and volume snapshots, and recovers nodes from them.
+
+use std::path::{Path, PathBuf};
+
+use rustix::process::Signal;
+
+use super::cluster::{Client, Cluster, Message, Node, Observation, Subscriber, Subscription, copy_dir};
+
+pub(crate) const RECOVER: [&str; 2] = ["recover", "--force-new-cluster"];
+
+/// Saves a backup, which begins with a checkpoint. Returns its path, and what the command has printed.
+pub(crate) async fn save_backup(cluster: &Cluster, node: usize) -> (PathBuf, String) {
+    let file = cluster.path(&format!("backup-{}", fastrand::u64(..)));
+    let (code, text) = cluster.nodes[node].run(&["backup", "save", file.to_str().expect("UTF-8")]).await;
+    assert_eq!(code, Some(0), "{text}");
+    (file, text)
+}
+
+/// Runs `repl recover`, and returns what it has printed.
+pub(crate) async fn recover(node: &Node) -> String {
+    let (code, text) = node.run(&RECOVER).await;
+    assert_eq!(code, Some(0), "{text}");
+    text
+}
+
+/// Copies the directory of a running node as of one moment, as a snapshot of its volume does.
+pub(crate) async fn snapshot(node: &Node, to: &Path) {
+    node.suspend().await;
+    copy_dir(&node.data_dir(), to);
+    node.signal(Signal::CONT);
+}
+
+pub(crate) fn roll_back(node: &Node, to: &Path) {
+    node.wipe();
+    copy_dir(to, &node.data_dir());
+}
+
+/// Strips the cluster's epoch from ids (`<epoch>-<position>`), so that messages of different clusters can be compared.
+pub(crate) fn without_epoch(messages: &[Message]) -> Vec<Message> {
+    let strip = |message: &Message| {
+        let (_, position) = message.id.rsplit_once('-').expect("an id");
+        Message { id: position.to_owned(), ..message.clone() }
+    };
+    messages.iter().map(strip).collect()
+}
+
+/// Asserts that a stream which resumes in a new cluster, after a message of the old one, gets a gap and then all messages.
+pub(crate) async fn assert_resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Message) {
+    let subscription = Subscription::new([url], &format!("/topics/{topic}/sse")).after(&last.id);
+    let subscriber = Subscriber::start(client, subscription);
+    let gap = |seen: &[Observation]| {
+        let events: Vec<_> = seen.iter().filter_map(Observation::as_event).collect();
+        let first = events.first()?;
+        assert_eq!(first.kind, "repl.gap", "before anything else");
+        assert_eq!(first.json()["reason"], "epoch");
+        events.iter().any(|event| event.kind == "message").then_some(())
+    };
+    subscriber.wait_until("a gap and messages", gap).await;
+}
