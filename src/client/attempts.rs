@@ -12,7 +12,7 @@ use super::response::{has_broker_type, read, read_object};
 use super::retry::Contact;
 use super::{Client, ClientError, SILENCE_MAX, SLOWEST_BYTES_PER_SECOND, Server};
 
-/// The limit of the `http` crate. Nodes accept no longer URL either.
+/// The longest URL that the `http` crate can represent. Nodes have the same limit.
 const URL_BYTES_MAX: usize = 65_534;
 
 #[derive(Debug)]
@@ -62,6 +62,7 @@ impl<'a> Attempts<'a> {
         let server = self.server.insert(self.client.server()).clone();
         let transport_error = |source| ClientError::unanswered(&server, source);
         let request = customize(self.request(method, route)).build().map_err(transport_error)?;
+
         let url_bytes = request.url().as_str().len();
         if url_bytes > URL_BYTES_MAX {
             let detail = "The URL is longer than 64 KiB. Use fewer or shorter names, or a pattern.";
@@ -69,6 +70,7 @@ impl<'a> Attempts<'a> {
         }
         let body_bytes = request.body().and_then(Body::as_bytes).map_or(0, <[u8]>::len);
         self.request_bytes = url_bytes + body_bytes;
+
         let wait = response_timeout(body_bytes, self.timeouts);
         let response =
             timeout(wait, self.client.http.execute(request)).await.map_err(|_| ClientError::Timeout(wait))?;
@@ -84,7 +86,10 @@ impl<'a> Attempts<'a> {
         kind: RequestKind,
         deadline: Option<Instant>,
     ) -> Decision {
-        self.timeouts += u32::from(matches!(error, ClientError::Timeout(_)));
+        if matches!(error, ClientError::Timeout(_)) {
+            self.timeouts += 1;
+        }
+
         let mut situation = Situation {
             kind,
             request_bytes: self.request_bytes,
@@ -100,12 +105,17 @@ impl<'a> Attempts<'a> {
             let probe = timeout_at(deadline.unwrap_or(limit).min(limit), self.probe());
             situation.probes.push(probe.await.unwrap_or(false));
         };
+
         let is_confirmed = situation.probes.last() == Some(&true);
-        if is_confirmed || error.status().is_some() && !error.is_foreign() {
+        let is_error_from_node = error.status().is_some() && !error.is_foreign();
+        if is_confirmed || is_error_from_node {
             self.client.had_contact(Contact::Node);
         }
+
         let server = self.server();
-        if is_confirmed && decision != Decision::Split && error.status() != Some(StatusCode::UNAUTHORIZED) {
+        let counts_as_rejection =
+            is_confirmed && decision != Decision::Split && error.status() != Some(StatusCode::UNAUTHORIZED);
+        if counts_as_rejection {
             self.rejections.push(server);
         } else {
             self.rejections.retain(|other| *other != server);
@@ -113,7 +123,8 @@ impl<'a> Attempts<'a> {
         decision
     }
 
-    /// Whether the latest attempt was rejected although a probe got through. Another server may have no such firewall.
+    /// Whether the latest attempt was rejected although a probe got through, as happens behind a firewall. The request
+    /// may still succeed at another server.
     pub(super) fn was_rejected(&self) -> bool {
         self.rejections.contains(&self.server())
     }
@@ -124,7 +135,9 @@ impl<'a> Attempts<'a> {
         let Ok(response) = request.send().await else { return false };
         let is_success = response.status().is_success();
         let Ok(Some(body)) = read_object(&self.server(), response).await else { return false };
-        has_broker_type(&body) || is_success && body.get("cursor").is_some_and(Value::is_string)
+
+        let has_cursor = is_success && body.get("cursor").is_some_and(Value::is_string);
+        has_cursor || has_broker_type(&body)
     }
 
     fn request(&self, method: Method, route: &str) -> RequestBuilder {

@@ -1,6 +1,7 @@
 //! Batches of messages, as large as the link and its proxies allow.
 //!
-//! After a batch has timed out or was rejected, batches are small. They double while they are quick.
+//! After a batch has timed out or was rejected, the client limits the size of its batches. The limit doubles whenever a
+//! full batch succeeds quickly.
 
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, RequestBuilder};
@@ -11,6 +12,7 @@ use super::policy::{Decision, RequestKind};
 use super::retry::Retry;
 use super::{Client, ClientError, Idempotent, SILENCE_MAX, SLOWEST_BYTES_PER_SECOND};
 
+/// The highest size limit after a failure. The slowest link takes four seconds for it.
 const SMALL_BYTES: usize = 4 * SLOWEST_BYTES_PER_SECOND;
 
 /// Whether the lines of a batch have to be stored together.
@@ -24,13 +26,26 @@ pub(crate) enum Atomic {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Batches {
     bytes_max: Option<usize>,
-    /// The next so many lines may have been stored by a larger batch, which was sent at this time.
-    in_doubt: Option<(usize, Instant)>,
+    in_doubt: Option<InDoubt>,
+}
+
+/// Lines at the start of the remaining input that a failed batch may already have stored.
+#[derive(Clone, Copy, Debug)]
+struct InDoubt {
+    lines: usize,
+    first_sent_at: Instant,
+}
+
+impl InDoubt {
+    /// The lines that are still in doubt once the first `count` are confirmed.
+    fn after_confirming(self, count: usize) -> Option<Self> {
+        if self.lines > count { Some(Self { lines: self.lines - count, ..self }) } else { None }
+    }
 }
 
 impl Client {
-    /// Publishes the first of these lines, which have idempotency keys: at least one, and all if they are atomic. Returns what
-    /// was stored for each. The next call begins with the rest.
+    /// Publishes a prefix of `lines`: at least one line, and all of them if they are atomic. Each line must have an
+    /// idempotency key. Returns the stored messages. The caller passes the remaining lines to the next call.
     ///
     /// # Errors
     /// As [`Self::send`]. If a node names an invalid line, the caller decides whether to send the lines before it.
@@ -43,34 +58,43 @@ impl Client {
         let mut retry = Retry::new(self);
         loop {
             let Batches { bytes_max, in_doubt } = *self.batches.lock();
-            let (count, body) = first_lines(lines, bytes_max.filter(|_| atomic == Atomic::No).unwrap_or(usize::MAX));
-            // The node then refuses lines whose keys it may have forgotten.
-            let age = in_doubt.map(|(_, since)| ("ageMs", since.elapsed().as_millis().to_string()));
+            let limit = match atomic {
+                Atomic::Yes => usize::MAX,
+                Atomic::No => bytes_max.unwrap_or(usize::MAX),
+            };
+            let (count, body) = first_lines(lines, limit);
+            // Given the age of a retry, the node refuses lines whose idempotency keys it may have forgotten.
+            let age = in_doubt.map(|in_doubt| ("ageMs", in_doubt.first_sent_at.elapsed().as_millis().to_string()));
             let with_body = |request: RequestBuilder| {
                 request.query(age.as_slice()).header(CONTENT_TYPE, "application/x-ndjson").body(body.clone())
             };
+
             let sent = Instant::now();
             let error = match retry.attempt(Method::POST, route, with_body, |json| stored(json, count)).await {
                 Ok(messages) => {
                     let may_grow = count < lines.len() && sent.elapsed() < SILENCE_MAX / 4;
                     *self.batches.lock() = Batches {
                         bytes_max: bytes_max.map(|bytes| if may_grow { bytes.saturating_mul(2) } else { bytes }),
-                        in_doubt: in_doubt.filter(|(left, _)| *left > count).map(|(left, since)| (left - count, since)),
+                        in_doubt: in_doubt.and_then(|in_doubt| in_doubt.after_confirming(count)),
                     };
                     return Ok(messages);
                 }
                 Err(error) => error,
             };
+
             let may_split = count > 1 && atomic == Atomic::No && error.line().is_none();
             let kind = if may_split { RequestKind::Batch } else { RequestKind::Unit(Idempotent::YES) };
             let decision = retry.decide(&error, kind).await;
+
             let is_rejected = decision == Decision::Split;
-            if is_rejected || may_split && error.may_be_due_to_size() {
+            let may_be_too_large = may_split && error.may_be_due_to_size();
+            if is_rejected || may_be_too_large {
                 *self.batches.lock() = Batches {
                     bytes_max: Some(SMALL_BYTES.min(body.len() / 2)),
                     in_doubt: match in_doubt {
-                        Some((left, since)) => Some((left.max(count), since)),
-                        None => (!is_rejected).then_some((count, sent)),
+                        Some(earlier) => Some(InDoubt { lines: earlier.lines.max(count), ..earlier }),
+                        None if is_rejected => None,
+                        None => Some(InDoubt { lines: count, first_sent_at: sent }),
                     },
                 };
             }
@@ -81,9 +105,10 @@ impl Client {
     }
 }
 
-/// How many lines fit, and their text. The first one always does.
+/// Joins as many lines as fit in `bytes_max`, but at least one. Returns their number and the body.
 fn first_lines(lines: &[&str], bytes_max: usize) -> (usize, String) {
-    let (mut count, mut body) = (0, String::new());
+    let mut count = 0;
+    let mut body = String::new();
     for line in lines {
         if count > 0 && body.len() + line.len() >= bytes_max {
             break;
@@ -94,8 +119,9 @@ fn first_lines(lines: &[&str], bytes_max: usize) -> (usize, String) {
     (count, body)
 }
 
-/// The messages of a response, if it is that of a node to so many lines.
+/// The stored messages in a response. `None` if it is not a node's response to a batch of `count` lines.
 fn stored(mut response: Value, count: usize) -> Option<Vec<Value>> {
     let messages = std::mem::take(response.get_mut("messages")?.as_array_mut()?);
-    (messages.len() == count && messages.iter().all(|message| message.get("seq").is_some())).then_some(messages)
+    let is_valid = messages.len() == count && messages.iter().all(|message| message.get("seq").is_some());
+    is_valid.then_some(messages)
 }

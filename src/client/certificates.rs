@@ -31,8 +31,10 @@ impl Client {
             let server = self.server();
             let route = if include_peer { "/metrics" } else { "/livez" };
             let response = Attempts::new(self).send(Method::GET, route, |request| request).await?;
+
             let presented = response.extensions().get().and_then(TlsInfo::peer_certificate);
             let client_port_expiry = presented.and_then(tls::expires);
+
             let body = read_body(&server, response, |_| true).await?.unwrap_or_default();
             let seconds =
                 String::from_utf8_lossy(&body).lines().find_map(|line| line.strip_prefix(PEER_METRIC)?.parse().ok());

@@ -22,7 +22,8 @@ pub enum ClientError {
     },
     #[error("no response within {} s", .0.as_secs_f32())]
     Timeout(Duration),
-    /// The server refused the request, with these problem details (RFC 9457). If it is no node, the code is the status.
+    /// The server refused the request, with these problem details (RFC 9457). If the server is not a node, `code` is
+    /// the HTTP status.
     #[error("{detail} ({code})")]
     Problem {
         status: StatusCode,
@@ -41,12 +42,12 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The message names the server, and not the URL with its query.
+    /// A transport error. Its message names only the server, not the full URL with its query.
     pub(super) fn unanswered(server: &Server, source: reqwest::Error) -> Self {
         Self::Unanswered { server: server.clone(), source: source.without_url() }
     }
 
-    /// What every node would respond to a request, which therefore isn't sent.
+    /// The error for a request that isn't sent, because every node would reject it in this way.
     pub(super) fn local(status: StatusCode, code: &str, detail: &str) -> Self {
         Self::Problem {
             status,
@@ -62,7 +63,7 @@ impl ClientError {
         Self::local(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
     }
 
-    /// Whether the response is not a node's.
+    /// Whether the response came from something other than a node, such as a proxy.
     pub(crate) fn is_foreign(&self) -> bool {
         matches!(self, Self::Garbled(_))
             || matches!(self, Self::Problem { status, code, .. } if code == status.as_str())
@@ -89,7 +90,7 @@ impl ClientError {
         matches!(self, Self::Garbled(_)) || self.status().is_some_and(|status| status.is_redirection())
     }
 
-    /// Whether the user has published too much. That passes after the `Retry-After`.
+    /// Whether the user has exceeded their publish rate. A retry can succeed after `Retry-After`.
     pub(super) fn is_publish_rate(&self) -> bool {
         matches!(self, Self::Problem { code, .. } if code == "publish-rate")
     }

@@ -73,7 +73,7 @@ impl<'a> Failover<'a> {
     /// the pause before the next attempt, and the error. `retry` is the pause that the stream has asked for.
     ///
     /// # Errors
-    /// It is time to give up.
+    /// The error is final, no server is left to try, or the pause would last until the deadline.
     pub(super) async fn failed(
         &mut self,
         retry: Option<Duration>,
@@ -85,10 +85,14 @@ impl<'a> Failover<'a> {
             Some(error) => self.attempts.decide(error, RequestKind::Unit(Idempotent::YES), deadline).await,
             None => Decision::Retry { failover: true, wait: Duration::ZERO },
         };
+
+        // A rejection is confirmed by a probe that has reached a node.
         let was_rejected = self.attempts.was_rejected();
         self.has_connected |= was_rejected;
-        let stays = matches!(decision, Decision::Retry { failover: false, .. }) && self.has_connected && !was_rejected;
-        let servers = if stays { 1 } else { client.next_server() };
+        let keeps_server =
+            matches!(decision, Decision::Retry { failover: false, .. }) && self.has_connected && !was_rejected;
+        let servers = if keeps_server { 1 } else { client.next_server() };
+
         let mut pause = self.backoff.pause(servers);
         let time_left = deadline.map_or(Duration::MAX, |deadline| deadline.duration_since(Instant::now()));
         let gives_up = match decision {
@@ -102,6 +106,7 @@ impl<'a> Failover<'a> {
             Decision::WrongAddress => self.backoff.all_failed(servers),
             Decision::Split | Decision::Fail => true,
         };
+
         match (error, client.retry_timeout) {
             (Some(error), _) if gives_up || pause >= time_left => Err(error),
             (None, Some(retry_timeout)) if pause >= time_left => Err(ClientError::Timeout(retry_timeout)),
@@ -109,7 +114,9 @@ impl<'a> Failover<'a> {
         }
     }
 
+    /// The deadline of the current series of attempts, if there is a retry timeout. The first call starts the clock.
     fn deadline(&mut self) -> Option<Instant> {
-        Some(*self.since.get_or_insert_with(Instant::now) + self.attempts.client.retry_timeout?)
+        let since = *self.since.get_or_insert_with(Instant::now);
+        Some(since + self.attempts.client.retry_timeout?)
     }
 }

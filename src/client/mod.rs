@@ -65,7 +65,7 @@ const DEFAULT_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// At least one.
+    /// The servers to try, in order. There must be at least one.
     pub servers: Vec<Server>,
     pub token: Option<String>,
     /// CA certificates (PEM) to trust in addition to the system's.
@@ -103,18 +103,20 @@ impl Idempotent {
 }
 
 impl Client {
-    /// Does not connect yet.
+    /// Creates a client. Does not connect yet.
     ///
     /// # Errors
     /// [`ClientError::Setup`]: the certificates can't be used.
     pub fn new(options: Options) -> Result<Self, ClientError> {
         let Options { servers, token, authorities: ca_pem, patience: retry_timeout } = options;
         let ca_certificates = Certificate::from_pem_bundle(&ca_pem).map_err(ClientError::Setup)?;
+
         // A redirect could turn a POST into a GET, whose success would be mistaken for that of the POST.
         let builder = || proxy::client().connect_timeout(CONNECT_TIMEOUT).redirect(Policy::none()).tls_info(true);
         let http = builder().tls_certs_merge(ca_certificates.clone()).build();
         // That fails on a machine without CA certificates, which plain HTTP doesn't need.
         let http = http.or_else(|_| builder().tls_certs_only(ca_certificates).build()).map_err(ClientError::Setup)?;
+
         Ok(Self {
             http,
             token,
@@ -147,8 +149,8 @@ impl Client {
         self.send_and_parse(method, route, idempotent, customize, Some).await
     }
 
-    /// As [`Self::send`], to a route that responds with a `T`. Any other success is not a node's. Also returns the JSON, which may
-    /// have fields that `T` lacks.
+    /// As [`Self::send`], for a route that responds with a `T`. A success with any other body can't come from a node,
+    /// and counts as a failure. Also returns the JSON, which may have fields that `T` lacks.
     pub(crate) async fn fetch<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -160,7 +162,8 @@ impl Client {
             .await
     }
 
-    /// As [`Self::send`], to a route that responds with 204. Any other success is not a node's.
+    /// As [`Self::send`], for a route that responds with 204. Any other success can't come from a node, and counts as a
+    /// failure.
     pub(crate) async fn execute(
         &self,
         method: Method,
@@ -198,14 +201,16 @@ impl Client {
         self.with_deadline(Attempts::new(self).fetch(Method::GET, route, |request| request, Some)).await
     }
 
-    /// The limit for one message on a route that publishes, if the current server names one below this size.
+    /// Finds the current server's size limit for a message, by sending a body of `bytes` to a route that publishes.
+    /// Returns `None` unless the server rejects the body and names its limit.
     pub(crate) async fn message_bytes_max(&self, route: &str, bytes: usize) -> Option<usize> {
-        // This is no message, so nothing is stored.
+        // The body is not valid JSON, so nothing is stored.
         let probe = |request: RequestBuilder| {
             request.header(header::CONTENT_TYPE, "application/x-ndjson").body("x".repeat(bytes))
         };
         let body =
             async { read_object(&self.server(), Attempts::new(self).send(Method::POST, route, probe).await?).await };
+
         let problem = self.with_deadline(body).await.ok()??;
         problem.get("maxBytes")?.as_u64()?.try_into().ok()
     }
@@ -237,8 +242,12 @@ impl Client {
     /// Adds servers that the cluster advertises, for failover. Ignored if there is a token, which must only be sent to
     /// the configured servers.
     pub fn add_servers(&self, others: impl IntoIterator<Item = Server>) {
+        if self.token.is_some() {
+            return;
+        }
+
         let mut servers = self.servers();
-        for server in others.into_iter().filter(|_| self.token.is_none()) {
+        for server in others {
             if !servers.contains(&server) {
                 servers.push(server);
             }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use super::{ClientError, Idempotent};
 
-/// No proxy has a lower limit, so its 413 or 414 for a smaller request is a rejection like any other.
+/// Every proxy accepts requests of this size, so a 413 or 414 for one of them can't be due to its size.
 const REQUEST_BYTES_SAFE: usize = 1024;
 
-/// An intermediary's rejection is final when probes have confirmed it this often.
+/// An intermediary's rejection is final when probes have confirmed it this often. A probe is a harmless request to the
+/// same address. If it reaches the broker, the intermediary works, and objects to the original request in particular.
 const REJECTIONS_MAX: usize = 3;
 
 /// The last rejection needs this many probes, since a balancer may alternate between a router that works and one that doesn't.
@@ -29,6 +30,7 @@ pub(super) enum RequestKind {
 pub(super) struct Situation {
     pub(super) kind: RequestKind,
     pub(super) request_bytes: usize,
+    /// Whether a node has ever responded to this client.
     pub(super) has_met_broker: bool,
     /// For each probe since this attempt, whether it reached the broker.
     pub(super) probes: Vec<bool>,
@@ -43,13 +45,14 @@ pub(super) enum Decision {
         failover: bool,
         wait: Duration,
     },
+    /// Send the batch again in smaller parts.
     Split,
     /// Fail, unless there is another server to try.
     WrongAddress,
     Fail,
 }
 
-/// Decides what follows a failed attempt. Returns `None` if that takes another probe.
+/// Decides what follows a failed attempt. Returns `None` if the caller must first send another probe.
 pub(super) fn decide(error: &ClientError, situation: &Situation) -> Option<Decision> {
     let Situation { kind, request_bytes, has_met_broker, ref probes, rejections } = *situation;
     let (status, code, wait) = match error {
@@ -60,10 +63,12 @@ pub(super) fn decide(error: &ClientError, situation: &Situation) -> Option<Decis
         }
         ClientError::Problem { status, code, retry_after, .. } => (status.as_u16(), code, *retry_after),
     };
+
     let is_from_broker = !error.is_foreign();
     let wait = if is_from_broker { wait } else { wait.min(FOREIGN_WAIT_MAX) };
     let split_or_fail = if kind == RequestKind::Batch { Decision::Split } else { Decision::Fail };
     let is_blocked = probes.contains(&false);
+
     Some(match status {
         _ if code.ends_with("-full") && code != "tickets-full" => Decision::Fail,
         ..400 | 408 | 425 | 429 | 500.. => Decision::Retry { failover: status != 429, wait },

@@ -1,4 +1,4 @@
-//! Reads responses within limits, and tells the broker's from an intermediary's.
+//! Reads responses within size limits, and distinguishes the broker's responses from those of a proxy.
 
 use std::time::Duration;
 
@@ -48,6 +48,7 @@ pub(super) async fn read_error(server: &Server, response: Response) -> ClientErr
         Some(location) => format!("A proxy or another server at {origin} redirects to {location:?}."),
         None => format!("A proxy or another server at {origin} responded in place of a node."),
     };
+
     let problem = match read_object(server, response).await {
         Ok(body) => body.as_ref().and_then(broker_problem),
         Err(error) => return error,
@@ -62,7 +63,7 @@ pub(super) async fn read_object(server: &Server, response: Response) -> Result<O
     Ok(body.and_then(|body| serde_json::from_slice(&body).ok()))
 }
 
-/// Returns `None` for a body that is too long, or whose first byte after any whitespace is wrong.
+/// Reads a body. Returns `None` if it is too long, or if `may_begin_with` rejects its first byte after any whitespace.
 pub(super) async fn read_body(
     server: &Server,
     mut response: Response,
@@ -71,11 +72,13 @@ pub(super) async fn read_body(
     let bytes_max = if response.status().is_success() { SUCCESS_BYTES_MAX } else { ERROR_BYTES_MAX };
     let mut body = Vec::new();
     let mut first_byte = None;
+
     loop {
         let chunk = timeout(SILENCE_MAX, response.chunk()).await.map_err(|_| ClientError::Timeout(SILENCE_MAX))?;
         let Some(chunk) = chunk.map_err(|source| ClientError::unanswered(server, source))? else {
             return Ok(Some(body));
         };
+
         first_byte = first_byte.or(chunk.trim_ascii_start().first().copied());
         if !first_byte.is_none_or(may_begin_with) || body.len() + chunk.len() > bytes_max {
             return Ok(None);
@@ -91,9 +94,14 @@ pub(super) fn has_broker_type(body: &Value) -> bool {
 /// The code, the description and the line of a problem document, if it is the broker's.
 fn broker_problem(body: &Value) -> Option<(String, String, Option<usize>)> {
     let text = |name: &str| body.get(name).and_then(Value::as_str);
-    let code = text("code").filter(|code| has_broker_type(body) || body.get("type").is_none() && is_known(code))?;
+    let code = text("code")?;
+    let is_from_test_double = body.get("type").is_none() && is_known(code);
+    if !has_broker_type(body) && !is_from_test_double {
+        return None;
+    }
+
     let line = body.get("line").and_then(Value::as_u64).and_then(|line| usize::try_from(line).ok());
-    // The caller knows the number of the line in its own input.
+    // The line number is removed from the text, since it counts within the batch, not within the user's input.
     let location = line.map(|line| format!("Line {line}: ")).unwrap_or_default();
     let title = text("title").unwrap_or("The request failed");
     let detail = text("detail").unwrap_or_default().trim_start_matches(&location);

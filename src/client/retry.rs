@@ -19,8 +19,8 @@ pub(super) struct Retry<'a> {
     begun: Instant,
     deadline: Instant,
     backoff: FailoverBackoff,
-    /// The error to give up with.
-    last: Option<ClientError>,
+    /// The error to return if the request gives up.
+    last_error: Option<ClientError>,
     /// Whether an attempt may have been executed.
     is_in_doubt: bool,
     has_reported: bool,
@@ -34,13 +34,13 @@ impl<'a> Retry<'a> {
             begun,
             deadline: begun + client.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT),
             backoff: FailoverBackoff::default(),
-            last: None,
+            last_error: None,
             is_in_doubt: false,
             has_reported: false,
         }
     }
 
-    /// As [`Attempts::fetch`]. Only a retry timeout that the user has chosen cuts it short.
+    /// As [`Attempts::fetch`]. The deadline interrupts the attempt only if the user has set a retry timeout.
     pub(super) async fn attempt<T>(
         &mut self,
         method: Method,
@@ -52,7 +52,7 @@ impl<'a> Retry<'a> {
         let response = self.attempts.fetch(method, route, customize, parse);
         let Some(retry_timeout) = client.retry_timeout else { return response.await };
         let response = timeout_at(self.deadline, response).await;
-        response.unwrap_or_else(|_| Err(self.last.take().unwrap_or(ClientError::Timeout(retry_timeout))))
+        response.unwrap_or_else(|_| Err(self.last_error.take().unwrap_or(ClientError::Timeout(retry_timeout))))
     }
 
     /// Decides what follows a failed attempt.
@@ -63,38 +63,47 @@ impl<'a> Retry<'a> {
     /// Chooses the server of the next attempt, and waits until that is due.
     ///
     /// # Errors
-    /// It is time to give up.
+    /// The error is final, the address seems to be wrong, or the pause would last until the deadline.
     pub(super) async fn pause(&mut self, error: ClientError, decision: Decision) -> Result<(), ClientError> {
         let client = self.attempts.client;
-        let (switches, wait) = match decision {
+        let (switches_server, wait) = match decision {
             Decision::Retry { failover, wait } => (failover || self.attempts.was_rejected(), wait),
             Decision::WrongAddress => (true, Duration::ZERO),
             Decision::Split | Decision::Fail => return Err(error),
         };
-        let servers = if switches { client.next_server() } else { 1 };
+        let servers = if switches_server { client.next_server() } else { 1 };
         let pause = self.backoff.pause(servers).max(wait);
-        // If an earlier attempt may have been stored, the caller has to learn that, and its keys may expire meanwhile.
-        let last = self.last.take().filter(|_| self.is_in_doubt && error.is_publish_rate()).unwrap_or(error);
-        self.is_in_doubt |= !last.was_not_executed();
-        if client.retry_timeout.is_none() && last.is_publish_rate() {
+
+        // A rate limit must not hide an earlier attempt that may have been stored. The caller has to learn of that
+        // attempt, and its idempotency keys could expire if the deadline were extended.
+        let error = match self.last_error.take() {
+            Some(earlier) if self.is_in_doubt && error.is_publish_rate() => earlier,
+            _ => error,
+        };
+        self.is_in_doubt |= !error.was_not_executed();
+        if client.retry_timeout.is_none() && error.is_publish_rate() {
             self.deadline += pause;
         }
-        // More likely the address is wrong, or no broker was started, than that all nodes are restarting.
+
+        // If no node has ever responded, a wrong address or a missing broker is more likely than a restart of all nodes.
         let is_wrong_address = match client.contact() {
             _ if decision == Decision::WrongAddress => true,
             _ if client.retry_timeout.is_some() => false,
-            Contact::None => last.is_connect_error(),
-            Contact::Server => last.is_other_site(),
+            Contact::None => error.is_connect_error(),
+            Contact::Server => error.is_other_site(),
             Contact::Node => false,
         };
-        if is_wrong_address && self.backoff.all_failed(servers) || Instant::now() + pause >= self.deadline {
-            return Err(last);
+        let has_no_server_left = is_wrong_address && self.backoff.all_failed(servers);
+        let is_out_of_time = Instant::now() + pause >= self.deadline;
+        if has_no_server_left || is_out_of_time {
+            return Err(error);
         }
+
         if !self.has_reported && self.begun.elapsed().max(pause) > REPORT_RETRY_AFTER {
             self.has_reported = true;
-            (client.on_retry)(&last);
+            (client.on_retry)(&error);
         }
-        self.last = Some(last);
+        self.last_error = Some(error);
         sleep(pause).await;
         Ok(())
     }
@@ -104,7 +113,7 @@ impl<'a> Retry<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Contact {
     None,
-    /// Something that speaks HTTP.
+    /// An HTTP server has responded, but it may not be a node.
     Server,
     /// A node has responded, so the address is right.
     Node,

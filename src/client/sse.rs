@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Larger than any event that a node sends.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How much is kept of the lines that belong to no event.
+/// How much text is kept, for error messages, of the lines that are not Server-Sent Events.
 const UNKNOWN_BYTES_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) struct Parser {
     after_cr: bool,
     kind: String,
     data: String,
-    /// Kept until an event has another id.
+    /// The latest `id` field. It also applies to later events that have none.
     last_id: Option<String>,
     retry: Option<Duration>,
     unknown: String,
@@ -54,7 +54,7 @@ impl Parser {
         !self.data.is_empty() || !self.kind.is_empty() || self.line.first().is_some_and(|first| *first != b':')
     }
 
-    /// The beginning of the lines since the last call that are neither comments nor fields of the standard.
+    /// Takes the lines since the last call that are neither comments nor standard fields, up to [`UNKNOWN_BYTES_MAX`].
     pub(crate) fn take_unknown(&mut self) -> String {
         mem::take(&mut self.unknown)
     }
@@ -66,9 +66,13 @@ impl Parser {
 
     fn end_line(&mut self, line: &str) -> Option<SseEvent> {
         if line.is_empty() {
-            let (kind, mut data) = (mem::take(&mut self.kind), mem::take(&mut self.data));
-            return data.pop().map(|_| SseEvent { kind, data });
+            let kind = mem::take(&mut self.kind);
+            let mut data = mem::take(&mut self.data);
+            // Removes the final line feed. An event without a `data` field has none, and is discarded.
+            data.pop()?;
+            return Some(SseEvent { kind, data });
         }
+
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
@@ -84,7 +88,10 @@ impl Parser {
             "" | "id" | "retry" => {}
             _ if line.trim().is_empty() => {}
             _ => {
-                self.unknown.extend((!self.unknown.is_empty()).then_some("\n").into_iter().chain([line]));
+                if !self.unknown.is_empty() {
+                    self.unknown.push('\n');
+                }
+                self.unknown.push_str(line);
                 self.unknown.truncate(self.unknown.floor_char_boundary(UNKNOWN_BYTES_MAX));
             }
         }

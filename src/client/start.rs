@@ -13,26 +13,28 @@ use super::Event;
 /// How long a request may take to reach a node. If it may have taken longer, the stream is opened again.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// A tail whose first request opens within this time is taken as the node sends it. Otherwise a batch from just before the
-/// start could count as new, and make the tail longer.
+/// If the first request for a tail is answered within this time, its messages are delivered unfiltered. Filtering by
+/// time could mistake a batch from just before the start for new messages, and deliver more than the tail's length.
 const TAIL_TOLERANCE: Duration = Duration::from_millis(100);
 
-/// Where a subscription begins, until its stream has arrived there.
+/// The point at which a subscription begins. It is needed only until the stream has reached that point.
 #[derive(Debug)]
 pub(crate) struct Start {
     created: Instant,
     /// How long before `created` the subscription begins.
     ago: Duration,
+    /// How many messages from before the start to deliver for each topic.
     tail: Option<u64>,
-    /// Zero after a node before 0.5.0 has responded. It doesn't send its time, so older messages can't be skipped.
+    /// How much earlier than the start a request begins. It becomes zero if a node is older than 0.5.0: such a node
+    /// doesn't send its time, so the extra messages couldn't be skipped.
     margin: Duration,
-    /// The start in cluster time. It is never too late, and too early by at most the return trip of a response.
+    /// The estimated start in cluster time. It is never too late, and too early by at most the return trip of a response.
     time: Option<Timestamp>,
-    /// Whether `time` separates a tail from what follows it. A later bound would then skip messages of the tail.
+    /// Whether `time` is final, because it marks where the tail has ended. Moving it forward would skip messages.
     is_fixed: bool,
     requests: u64,
     requested_at: Instant,
-    /// The `time` that the latest request has named.
+    /// The value of `time` when the latest request was sent.
     requested_time: Option<Timestamp>,
 }
 
@@ -41,7 +43,7 @@ pub(crate) struct Start {
 pub(super) enum Verdict {
     Skip,
     Deliver,
-    /// Deliver it and all later ones.
+    /// The stream has reached the start: deliver this event and all later ones.
     Arrived,
     /// Open the stream again, without a cursor.
     Reopen,
@@ -64,7 +66,7 @@ impl Start {
         }
     }
 
-    /// Starts now, with so many earlier messages of each topic.
+    /// Starts now, but first delivers the last `count` messages of each topic.
     pub(crate) fn tail(count: u64) -> Self {
         Self { tail: Some(count), ..Self::ago(Duration::ZERO) }
     }
@@ -81,28 +83,37 @@ impl Start {
         }
     }
 
-    /// Takes the cluster time of a response. Returns false if its stream may begin at the wrong place.
+    /// Updates the estimate of the start from the cluster time of a response. Returns false if the stream must be opened
+    /// again, because it may begin at the wrong place.
     pub(super) fn accept_response(&mut self, cluster_time: Option<Timestamp>) -> bool {
-        if self.tail.is_some() && self.requests == 1 && self.age() <= TAIL_TOLERANCE {
+        let is_prompt_tail = self.tail.is_some() && self.requests == 1 && self.age() <= TAIL_TOLERANCE;
+        if is_prompt_tail {
             return true;
         }
+
         if !self.is_fixed {
-            // Each response gives a lower bound, so the latest one is the best.
-            self.time = self.time.max(cluster_time.and_then(|now| self.time_before(now)));
+            // Each response gives a lower bound for the start, so the highest bound is the best estimate.
+            self.time = self.time.max(cluster_time.and_then(|now| self.estimate_start(now)));
         }
+
         if self.tail.is_some() || self.requested_time.is_some() {
             true
         } else if self.time.is_some() {
+            // A request that was slower than the margin may have missed the first messages.
             self.requested_at.elapsed() < self.margin
         } else {
-            std::mem::take(&mut self.margin).is_zero()
+            // The node doesn't send its time, so the request is repeated once, without a margin.
+            let had_margin = !self.margin.is_zero();
+            self.margin = Duration::ZERO;
+            !had_margin
         }
     }
 
-    /// `None` is an event that only moves the cursor.
+    /// Decides whether an event belongs to the subscription. `None` stands for an event that only moves the cursor.
     pub(super) fn judge(&mut self, event: Option<&Event>) -> Verdict {
         let Some(time) = self.time else { return Verdict::Arrived };
         let is_old = |created_at: &str| created_at.parse().is_ok_and(|created_at: Timestamp| created_at < time);
+
         match event {
             Some(Event::Ready) => Verdict::Arrived,
             // This message may have pushed other new ones out of the tail.
@@ -114,7 +125,8 @@ impl Start {
             _ if self.tail.is_some() => Verdict::Deliver,
             Some(Event::Message(message)) if !is_old(&message.created_at) => Verdict::Arrived,
             Some(Event::Message(_)) | None => Verdict::Skip,
-            // A node also replays older deletions. One that has removed messages from after the start comes with a gap.
+            // A node also replays deletions from before the start. Skipping a deletion hides no loss: if it has removed
+            // messages from after the start, a gap reports that.
             Some(Event::Deleted(_)) if self.ago.is_zero() => Verdict::Skip,
             // Only a node that is given the exact time can tell whether the loss was after the start.
             Some(Event::Gap(..) | Event::Deleted(_)) if self.requested_time < self.time => Verdict::Reopen,
@@ -122,11 +134,13 @@ impl Start {
         }
     }
 
-    /// The start by a clock that shows `now`, rounded down to milliseconds like the time of a message.
-    fn time_before(&self, now: Timestamp) -> Option<Timestamp> {
-        Timestamp::from_millisecond(now.checked_sub(self.age()).ok()?.as_millisecond().max(0)).ok()
+    /// Computes the start from the cluster time `now`, rounded down to milliseconds like the time of a message.
+    fn estimate_start(&self, now: Timestamp) -> Option<Timestamp> {
+        let start = now.checked_sub(self.age()).ok()?;
+        Timestamp::from_millisecond(start.as_millisecond().max(0)).ok()
     }
 
+    /// The time that has passed since the start.
     fn age(&self) -> Duration {
         self.ago + self.created.elapsed()
     }

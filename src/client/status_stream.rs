@@ -33,7 +33,7 @@ pub struct StatusStream<'a> {
 }
 
 impl Client {
-    /// Does not connect yet.
+    /// Subscribes to the samples. Does not connect yet.
     #[must_use]
     pub fn feed(&self) -> StatusStream<'_> {
         StatusStream { stream: None, samples: VecDeque::new(), failover: Failover::new(self) }
@@ -57,6 +57,7 @@ impl StatusStream<'_> {
                 }
                 continue;
             };
+
             let samples = &mut self.samples;
             let received = stream
                 .next(IDLE_TIMEOUT, |event, _| samples.extend(serde_json::from_str::<Value>(&event.data).ok()))

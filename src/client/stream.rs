@@ -20,6 +20,7 @@ pub(super) struct Stream {
     pub(super) server: Server,
     response: Response,
     parser: Parser,
+    /// Whether any bytes of the body have arrived.
     has_begun: bool,
 }
 
@@ -36,13 +37,13 @@ impl Stream {
         if !response.status().is_success() {
             return Err(read_error(&server, response).await);
         }
-        if !response
-            .headers()
-            .get(CONTENT_TYPE)
-            .is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()))
-        {
+
+        let content_type = response.headers().get(CONTENT_TYPE);
+        let is_event_stream = content_type.is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()));
+        if !is_event_stream {
             return Err(ClientError::Garbled(server));
         }
+
         attempts.client.had_contact(Contact::Node);
         Ok(Self { server, response, parser: Parser::default(), has_begun: false })
     }

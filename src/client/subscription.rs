@@ -29,16 +29,16 @@ pub struct Message {
     /// Also the cursor to resume after this message.
     pub id: String,
     pub topic: String,
-    /// Its sequence number within the topic.
+    /// The message's sequence number within its topic.
     pub seq: u64,
     pub value: Box<serde_json::value::RawValue>,
     pub headers: Value,
-    /// RFC 3339.
+    /// When the message was published, in RFC 3339 format.
     pub created_at: String,
     /// The event type.
     #[serde(rename = "type")]
     pub kind: Option<String>,
-    /// Whether it is the last one of its topic.
+    /// Whether this message ends its topic.
     #[serde(default)]
     pub end: bool,
     /// The complete message as the server sent it: a line of JSON.
@@ -77,7 +77,7 @@ pub struct Subscription<'a> {
     client: &'a Client,
     /// The parameters of the request.
     query: Vec<(&'static str, String)>,
-    /// The event to resume after.
+    /// The id of the event to resume after.
     cursor: Option<String>,
     start: Option<Start>,
     tail_limit: Option<TailLimit>,
@@ -110,12 +110,14 @@ impl Client {
 }
 
 impl Subscription<'_> {
-    /// Makes it resume after the cursor if there is one, and otherwise begin at the start. Without either, its parameters decide.
+    /// Resumes after `cursor` if there is one, and otherwise begins at `start`. Without either, the query decides.
     pub(crate) fn starting(self, cursor: Option<String>, start: Option<Start>) -> Self {
-        Self { start: start.filter(|_| cursor.is_none()), cursor, ..self }
+        let start = if cursor.is_some() { None } else { start };
+        Self { start, cursor, ..self }
     }
 
-    /// Limits it to so many messages of each topic, even if it has to reconnect. It is of no use after [`Event::Ready`].
+    /// Delivers at most `length` messages of each topic, even across reconnects. The limit also drops live messages, so
+    /// the caller should stop at [`Event::Ready`].
     pub(crate) fn limit_tail(&mut self, length: u64) {
         self.tail_limit = Some(TailLimit::new(length));
     }
@@ -150,9 +152,11 @@ impl Subscription<'_> {
                 self.connect().await?;
                 continue;
             };
+
             let mut events = Vec::new();
             let received = stream.next(IDLE_TIMEOUT, |event, id| events.push((event, id.map(str::to_owned)))).await;
             self.handle(events);
+
             match received {
                 Ok(()) => {}
                 Err(Some(error @ ClientError::Garbled(_))) => self.end = Some(error),
@@ -198,8 +202,10 @@ impl Subscription<'_> {
         Ok(())
     }
 
+    /// Turns the received events, each with its id, into steps.
     fn handle(&mut self, events: Vec<(SseEvent, Option<String>)>) {
         let Some(server) = self.stream.as_ref().map(|stream| stream.server.clone()) else { return };
+
         for (event, id) in events {
             self.failover.connected();
             let action = read_event(&event);
@@ -214,7 +220,10 @@ impl Subscription<'_> {
                     return;
                 }
             }
-            self.cursor = id.clone().or(self.cursor.take());
+
+            if id.is_some() {
+                self.cursor.clone_from(&id);
+            }
             match action {
                 Some(Action::Event(event)) => {
                     let ended = match &event {

@@ -1,6 +1,7 @@
-//! Keeps a tail at its length when its stream is interrupted.
+//! Limits a tail (the last N messages of each topic) to N messages, even if its stream is interrupted.
 //!
-//! A stream that resumes from a cursor has all later messages: new ones, and those that precede the tails of other topics.
+//! A stream that resumes from a cursor ignores the tail's length. It sends all later messages, including new ones and
+//! those that are too old for the tail of their own topic.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::mem;
@@ -11,10 +12,11 @@ use super::{Event, Step};
 #[derive(Debug, Default)]
 pub(super) struct TailLimit {
     length: u64,
-    /// The number of steps so far.
+    /// The number of steps received so far. It also numbers the latest step.
     received: u64,
     /// For each topic, the numbers of the steps whose messages were passed on or are held.
     topics: HashMap<String, VecDeque<u64>>,
+    /// The steps that have not been passed on yet, by their number.
     held: BTreeMap<u64, Step>,
     has_resumed: bool,
 }
@@ -35,8 +37,9 @@ impl TailLimit {
         if let Some(Event::Message(message)) = &step.event {
             let tail = self.topics.entry(message.topic.clone()).or_default();
             if tail.len() as u64 == self.length {
-                // The oldest message makes room, unless it was already passed on.
-                if tail.front().and_then(|oldest| self.held.remove(oldest)).is_none() {
+                // The oldest message makes room. If it was already passed on, the new message is dropped instead.
+                let evicted = tail.front().and_then(|oldest| self.held.remove(oldest));
+                if evicted.is_none() {
                     return;
                 }
                 tail.pop_front();
