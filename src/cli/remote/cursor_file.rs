@@ -33,12 +33,12 @@ impl CursorFile {
     /// Reads the cursor. A file that is missing or empty has none.
     ///
     /// # Errors
-    /// The file has something else, or can't be read or replaced.
+    /// The file contains something other than a cursor, or can't be read or replaced.
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         let open = || -> anyhow::Result<Self> {
             let path = fs::canonicalize(path).or_else(|_| path::absolute(path))?;
             let cursor = read(&path)?;
-            // Fails before anything is printed that the next run would repeat.
+            // Checks that the file can be replaced before anything is printed. Otherwise the next run would repeat it.
             let temporary = temporary(&path);
             File::create(&temporary).and_then(|_| fs::remove_file(&temporary)).context("can't write to its folder")?;
             Ok(Self { path, cursor: watch::Sender::new(cursor) })
@@ -50,7 +50,7 @@ impl CursorFile {
         self.cursor.borrow().clone()
     }
 
-    /// Call it once everything up to this cursor has been printed.
+    /// Records that everything up to this cursor has been printed.
     pub(super) fn advance(&self, cursor: String) {
         self.cursor.send_replace(Some(cursor));
     }
@@ -63,14 +63,18 @@ impl CursorFile {
             let _context = runtime.enter();
             signal(SignalKind::interrupt()).and_then(|interrupt| Ok((interrupt, signal(SignalKind::terminate())?)))
         };
-        let ((stop, stopped), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+
+        let (stop, stopped) = oneshot::channel();
+        let (finish, finished) = oneshot::channel();
         let writer = Writer { path: self.path.clone(), cursor: self.cursor.subscribe(), written: self.cursor() };
         let writing = thread::spawn(move || runtime.block_on(writer.run(signals?, stop, finished)));
+
         let printed = tokio::select! {
             biased;
             _ = stopped => Ok(()),
             printed = printing => printed,
         };
+
         drop(finish);
         let written = writing.join().map_err(|_| anyhow!("the writer of the cursor file has panicked"))?;
         written.with_context(|| format!("can't write the cursor file {}", self.path.display()))?;
@@ -81,12 +85,13 @@ impl CursorFile {
 struct Writer {
     path: PathBuf,
     cursor: watch::Receiver<Option<String>>,
-    /// What the file has.
+    /// The cursor that is currently in the file.
     written: Option<String>,
 }
 
 impl Writer {
-    /// Dropping `stop` ends the printing, and `finished` completes when it has ended.
+    /// Saves the cursor as it changes. On a signal, it drops `stop` to end the printing. `finished` completes when the
+    /// printing has ended.
     async fn run(
         mut self,
         (mut interrupt, mut terminate): (Signal, Signal),
@@ -107,6 +112,7 @@ impl Writer {
             }
             next_write = Instant::now() + WRITE_PAUSE;
         };
+
         drop(stop);
         let _ = timeout(PRINT_TIMEOUT, finished).await;
         self.write()?;
@@ -116,18 +122,24 @@ impl Writer {
     /// Replaces the file atomically. Without the fsyncs, a power cut could leave it empty or missing, and the next run would
     /// skip messages.
     fn write(&mut self) -> io::Result<()> {
-        let cursor = self.cursor.borrow_and_update().clone();
-        let Some(cursor) = cursor.filter(|cursor| self.written.as_ref() != Some(cursor)) else { return Ok(()) };
+        let Some(cursor) = self.cursor.borrow_and_update().clone() else { return Ok(()) };
+        if self.written.as_ref() == Some(&cursor) {
+            return Ok(());
+        }
+
         let temporary = temporary(&self.path);
         let mut file = File::create(&temporary)?;
         file.write_all(format!("{cursor}\n").as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
-        // If a later rename is lost, messages are only repeated.
-        match (self.written.replace(cursor), self.path.parent()) {
-            (None, Some(folder)) => File::open(folder)?.sync_all(),
-            _ => Ok(()),
+
+        // Only the first rename has to be durable. If a later one is lost, an older cursor remains, which skips nothing.
+        let is_first_cursor = self.written.is_none();
+        self.written = Some(cursor);
+        if is_first_cursor && let Some(folder) = self.path.parent() {
+            File::open(folder)?.sync_all()?;
         }
+        Ok(())
     }
 }
 
@@ -137,6 +149,7 @@ fn read(path: &Path) -> anyhow::Result<Option<String>> {
         // Replacing a device would break it for everybody.
         found => ensure!(found?.is_file(), "it is not a regular file"),
     }
+
     let text = text::read_to_string(path)?;
     let cursor = text.trim();
     ensure!(

@@ -51,7 +51,8 @@ impl Line {
     }
 }
 
-/// Reads lines in a thread, since standard input can't be read asynchronously. Skips empty ones, and in JSON blank ones.
+/// Reads lines in a thread, since standard input can't be read asynchronously. Skips empty lines, and in JSON input
+/// also lines that have only whitespace.
 pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool, skips_invalid: bool) -> Receiver<Line> {
     let (lines, read) = read_ahead::channel();
     std::thread::spawn(move || {
@@ -70,6 +71,7 @@ pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool, skips_inval
                 },
                 Err(error) => Err(anyhow!("can't read the input: {error}")),
             };
+
             let is_last = text.is_err();
             let line = Line { number, text };
             if !lines.send(line.len(), line) || is_last {
@@ -105,13 +107,14 @@ pub(super) fn read_whole(input: impl Read, is_text: bool) -> anyhow::Result<Stri
         let advice = if suits_lines(&text, is_text) { LINES_ADVICE } else { "Split it into several." };
         return Err(ClientError::too_large(&format!("{TOO_LARGE} {advice}")).into());
     }
+
     let text = str::from_utf8(text::strip_bom(&text)?).map_err(|_| TextError::Encoding)?;
     // The line break of an editor, of `echo` or of the Enter key is not part of the message.
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
     Ok(line.unwrap_or(text).to_owned())
 }
 
-/// Whether an input has several lines, and its first one is a valid message.
+/// Whether to suggest `--lines`: the input has several lines, and the first one is a valid message.
 pub(super) fn suits_lines(input: &[u8], is_text: bool) -> bool {
     let mut lines = input.trim_ascii().split(|byte| *byte == b'\n');
     let first = lines.next().and_then(|line| decode_line(line, true).ok());

@@ -21,6 +21,7 @@ pub(super) fn object_error(line: &str, error: &serde_json::Error) -> UsageError 
             "the input is an array, not a JSON object: --jsonl needs one object per line, so convert it with `jq -c '.[]'`",
         );
     }
+
     let what = if error.is_data() { "not a JSON object" } else { "not valid JSON" };
     let incomplete = error.is_eof().then_some("; --jsonl needs each object on one line, as `jq -c` prints it");
     let advice = incomplete.or_else(|| syntax_advice(line, error)).unwrap_or_default();

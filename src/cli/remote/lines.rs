@@ -33,7 +33,7 @@ pub(super) async fn until_reader_exits<T>(printing: impl Future<Output = anyhow:
     }
 }
 
-/// Fails if standard output can't be polled, as when it is a file.
+/// Waits until the reader closes standard output. Fails if that can't be polled, as when it is a file.
 async fn stdout_closed() -> io::Result<()> {
     // Unlike the checked constructor, this one leaves the descriptor in blocking mode, which `print` needs.
     let stdout = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
@@ -58,31 +58,32 @@ fn chain(error: &ClientError) -> String {
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// Reports once when the connection is lost, once if somebody else then responds, and once when it is back.
+/// Reports once when the connection is lost, once if a proxy then responds in place of a node, and once when it is back.
 #[derive(Debug)]
 pub(super) struct ConnectionNotice {
     command: &'static str,
     is_lost: bool,
-    has_met_stranger: bool,
+    has_reported_proxy_error: bool,
 }
 
 impl ConnectionNotice {
     pub(super) fn new(command: &'static str) -> Self {
-        Self { command, is_lost: false, has_met_stranger: false }
+        Self { command, is_lost: false, has_reported_proxy_error: false }
     }
 
     pub(super) fn lost(&mut self, error: Option<ClientError>) {
         let is_foreign = error.as_ref().is_some_and(ClientError::is_foreign);
-        if !self.is_lost || is_foreign && !self.has_met_stranger {
+        let is_first_proxy_error = is_foreign && !self.has_reported_proxy_error;
+        if !self.is_lost || is_first_proxy_error {
             let why = error.map(|error| format!(": {}", chain(&error))).unwrap_or_default();
             notice(self.command, &format!("connection lost{why}; will resume when a server responds"));
         }
         self.is_lost = true;
-        self.has_met_stranger |= is_foreign;
+        self.has_reported_proxy_error |= is_foreign;
     }
 
     pub(super) fn connected(&mut self) {
-        self.has_met_stranger = false;
+        self.has_reported_proxy_error = false;
         if std::mem::take(&mut self.is_lost) {
             notice(self.command, "connected again");
         }

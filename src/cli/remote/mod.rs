@@ -45,11 +45,12 @@ const CODES: [u8; 4] = [exit::UNREACHABLE, exit::NOT_FOUND, exit::NOT_ALLOWED, e
 #[error("{0}")]
 pub(super) struct TimedOut(String);
 
+/// The context of a timeout that a buffering proxy has probably caused.
 #[derive(Debug, Error)]
 #[error("the server responds to other requests, but its stream doesn't arrive")]
 pub(super) struct HeldBack;
 
-/// A gap that `--exit-at-gap` doesn't go past.
+/// The error with which `--exit-at-gap` stops at a gap.
 #[derive(Debug, Error)]
 #[error("{0}")]
 struct Gap(String);
@@ -65,6 +66,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
     // Monitors have short timeouts of their own.
     let check = with_common_options(check::command(), check::EXIT_CODES)
         .mut_arg("retry-timeout", |arg| arg.default_value("10s").help("How long to wait for a server's response"));
+
     [
         request_command(publish::command()),
         stream_command(subscribe::command(), &exit::help(&[CODES.as_slice(), &[exit::GAP]].concat())),
@@ -84,6 +86,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
 fn with_common_options(command: Command, codes: &str) -> Command {
     let after = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default() + codes;
     let command = command.after_help(after);
+
     let global = |argument: Arg| argument.global(true).help_heading("Server");
     let help = "Use the servers and the token saved under this name (see `repl context`)\n[env: REPL_CONTEXT]";
     let context = option("context", "NAME", help).conflicts_with("server");
@@ -113,6 +116,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
     if name == "check" {
         return Ok(check::run(matches, options));
     }
+
     let client = Client::new(options?)?.with_retry_callback(lines::report_retry);
     let done = block_on(Box::pin(dispatch(name, matches, &client)));
     match done {
@@ -134,6 +138,7 @@ async fn dispatch(name: &str, matches: &ArgMatches, client: &Client) -> anyhow::
         "top" => top::run(matches, client).await,
         _ => topic::run(matches, client).await,
     };
+
     match done {
         Err(error) if matches!(name, "sub" | "top") && is_held_back(client, &error).await => {
             Err(error.context(HeldBack))
@@ -180,7 +185,7 @@ fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> anyhow::Result<T>
     T::deserialize(json).with_context(|| ClientError::Garbled(client.server()))
 }
 
-/// Those of these options that were given, as query parameters of the same names.
+/// Turns each of `options` that is on the command line into a query parameter of the same name.
 fn given(matches: &ArgMatches, options: &[&'static str]) -> Vec<(&'static str, String)> {
     options.iter().filter_map(|name| Some((*name, matches.get_one::<String>(name)?.clone()))).collect()
 }

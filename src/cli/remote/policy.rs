@@ -52,6 +52,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         }
         _ => client.fetch(Method::GET, &route()?, Idempotent::YES, |request| request).await?,
     };
+
     settings::warn("policy", policy.warning.as_deref());
     Ok(output::choose(matches, &json, || table(&[policy])))
 }

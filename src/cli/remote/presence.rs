@@ -62,7 +62,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     }
 }
 
-/// All users in a topic, as one page. The server returns them in several.
+/// Fetches all pages of a topic's users, and joins them into one.
 async fn roster(client: &Client, topic: &str) -> anyhow::Result<Value> {
     let route = format!("{}/presence", route(topic));
     let mut members = Vec::new();
@@ -97,7 +97,9 @@ pub(super) fn describe(UserBody { id, online, since, topics }: UserBody) -> Stri
 async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str, &str)) -> anyhow::Result<String> {
     let target = (parameter.0, parameter.1.to_owned());
     let mut subscription = client.subscribe(vec![target.clone()]);
-    let (mut known, mut connection) = (KnownUsers::default(), ConnectionNotice::new("presence"));
+    let mut known = KnownUsers::default();
+    let mut connection = ConnectionNotice::new("presence");
+
     loop {
         let step = subscription.next_step().await?;
         let Some(event) = step.event else { continue };
@@ -109,14 +111,19 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
                     let warning = "this topic has no presence. Turn it on with `repl topic set TOPIC --presence true`";
                     super::settings::warn("presence", Some(warning));
                 }
+
                 let lines = if is_json(matches) {
                     vec![change.to_string()]
                 } else {
-                    // A newer node may send other kinds.
+                    // An event that can't be parsed is ignored, since a newer node may send new kinds.
                     event.map(|event| known.update(event)).unwrap_or_default()
                 };
                 lines.iter().try_for_each(|line| print(line))?;
-                if let Some(cursor) = step.cursor.filter(|_| known.members.is_some()) {
+
+                // After a reconnect, the stream resumes from the version of the list that is already known.
+                if known.members.is_some()
+                    && let Some(cursor) = step.cursor
+                {
                     let version = known.version.to_string();
                     subscription.set_query(vec![target.clone(), ("after", cursor), ("presenceVersions", version)]);
                 }

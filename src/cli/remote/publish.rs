@@ -20,7 +20,7 @@ use crate::cli::output::{is_json, pluralize};
 use crate::cli::report::notice;
 use crate::client::{Atomic, Client, ClientError, Idempotent, Message, Method, header};
 
-/// Takes lines that name their topics.
+/// The route for a batch in which each line names its own topic.
 const MANY_TOPICS_ROUTE: &str = "/messages";
 
 /// The fields of an input line that this command looks at. It passes the others on as they are.
@@ -140,6 +140,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if template.mode == InputMode::Whole {
         return publish_one(matches, client, &route, &template).await;
     }
+
     let input = input::open(matches)?;
     if matches.get_flag("sse") {
         answer::write(client, &route, input, matches.get_flag("append"), is_json(matches)).await?;
@@ -167,6 +168,7 @@ async fn publish_one(
         None if advises_lines => UsageError::new(format!("{error}. {LINES_ADVICE}")),
         None => error,
     })?;
+
     let mut result = client
         .fetch(Method::POST, route, Idempotent::YES, |request| {
             request.header(header::CONTENT_TYPE, "application/json").body(message.clone())
@@ -179,6 +181,7 @@ async fn publish_one(
         detail.extend([" ", LINES_ADVICE]);
     }
     let (Message { id, .. }, stored) = result?;
+
     // A file name is valid text. Refusing it would make a script's success depend on its working directory.
     if let Some(name) = value.filter(|value| Path::new(value).is_file()).map(|name| shell_word(name)) {
         notice("pub", &format!("published the file name {name} itself: to publish the contents, use `--file {name}`"));
@@ -193,7 +196,6 @@ async fn publish_all(
     template: &Template,
     mut lines: Receiver<Line>,
 ) -> anyhow::Result<()> {
-    let mut published = 0;
     let is_one_batch = template.mode == InputMode::Addressed && !matches.get_flag("batches");
     let atomic = if is_one_batch { Atomic::Yes } else { Atomic::No };
     let skips_invalid = matches.get_flag("skip-invalid");
@@ -203,6 +205,8 @@ async fn publish_all(
         )
         .into());
     }
+
+    let mut published = 0;
     let mut batch = Vec::new();
     loop {
         while batch.is_empty() {
@@ -220,6 +224,7 @@ async fn publish_all(
             let lines: anyhow::Result<_> = lines.into_iter().map(valid).collect();
             batch = lines.map_err(|error| with_progress(error, published))?;
         }
+
         let result = match publish(client, route, &batch, atomic).await {
             Err(error) if skips_invalid => invalid::skip_rejected(&mut batch, error).map(|()| Vec::new()),
             result => result,
@@ -227,6 +232,7 @@ async fn publish_all(
         let stored = result.map_err(|error| with_progress(error, published))?;
         batch.drain(..stored.len());
         published += stored.len();
+
         if is_json(matches) {
             stored
                 .iter()
@@ -238,7 +244,7 @@ async fn publish_all(
 
 /// Says how much was published before an error.
 pub(super) fn with_progress(error: anyhow::Error, published: usize) -> anyhow::Error {
-    // Without a refusal, the last batch may have been stored.
+    // Unless the server has refused the last batch, it may have been stored.
     let is_certain = error
         .downcast_ref::<ClientError>()
         .is_none_or(|error| matches!(error, ClientError::Problem { status, .. } if status.is_client_error()));
@@ -256,7 +262,8 @@ fn file_name_error(value: &str) -> Option<UsageError> {
     is_file.then(|| UsageError::new(format!("{name} is a file, not a message: did you mean `--file {name}`?")))
 }
 
-/// Publishes the first lines of a batch, as [`Client::send_batch`] does. Each has its number in the input.
+/// Publishes the first lines of a batch, as [`Client::send_batch`] does. Each line comes with its number in the input,
+/// for error messages.
 pub(super) async fn publish(
     client: &Client,
     route: &str,
@@ -272,11 +279,15 @@ pub(super) async fn publish(
                 "{server} is too old to publish to many topics at once: upgrade its cluster, or name a TOPIC"
             );
         }
+
         // If an intermediary rejects a batch, it is split until only its first line is left.
-        let first = batch.first().filter(|_| error.is_foreign() && atomic == Atomic::No);
+        let first = if error.is_foreign() && atomic == Atomic::No { batch.first() } else { None };
         let line = error.line().and_then(|line| batch.get(line.checked_sub(1)?)).or(first);
         let Some((number, text)) = line else { return anyhow!(error) };
-        let topic = topic_of(text).filter(|_| is_to_many).map(|topic| format!(" to {topic}")).unwrap_or_default();
+        let topic = match topic_of(text) {
+            Some(topic) if is_to_many => format!(" to {topic}"),
+            _ => String::new(),
+        };
         anyhow!(error).context(refused(*number) + &topic)
     })
 }
@@ -334,6 +345,7 @@ impl Template {
                 header.split_once('=').ok_or_else(|| UsageError::new(format!("{header:?} is not NAME=TEXT")))?;
             headers.insert(name.to_owned(), text.to_owned());
         }
+
         let mode = match (matches.get_flag("lines"), matches.get_flag("jsonl") || matches.get_flag("sse")) {
             (true, _) => InputMode::Values,
             (_, true) if matches.contains_id("topic") => InputMode::Messages,
@@ -353,6 +365,7 @@ impl Template {
         if matches!(self.mode, InputMode::Messages | InputMode::Addressed) {
             return with_key(text, self.mode == InputMode::Addressed);
         }
+
         let value = if self.is_text {
             to_raw_value(text)
         } else if text.trim().is_empty() {
@@ -377,20 +390,29 @@ fn with_key(text: &str, needs_topic: bool) -> Result<String, UsageError> {
     if needs_topic && !fields.contains_key(TOPIC) {
         return Err(UsageError::new("it has no \"topic\": add one, or name a TOPIC for all lines"));
     }
-    if SERVER_ASSIGNED.iter().all(|name| fields.contains_key(*name)) {
+
+    let is_stored_message = SERVER_ASSIGNED.iter().all(|name| fields.contains_key(*name));
+    if is_stored_message {
         // The id becomes the key, so republishing (after an interrupted migration, say) stores no duplicates.
-        let id = fields.remove(ID).filter(|_| !fields.contains_key(KEY));
-        fields.extend(id.map(|id| (KEY.to_owned(), id)));
-        fields.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()) || needs_topic && name == TOPIC);
+        if let Some(id) = fields.remove(ID) {
+            fields.entry(KEY.to_owned()).or_insert(id);
+        }
+        fields.retain(|name, _| if name == TOPIC { needs_topic } else { !SERVER_ASSIGNED.contains(&name.as_str()) });
         return serde_json::to_string(&fields).map_err(|error| invalid::object_error(text, &error));
     }
+
     if fields.get(KEY).is_some_and(|key| key.get() == "null") {
         return Err(UsageError::new("the key is null: leave it out to get a random one"));
     }
+
+    // The key is inserted before the closing brace, so that the rest of the line stays as it is.
     let text = text.trim_end();
-    Ok(match text.strip_suffix('}').filter(|_| !fields.contains_key(KEY)) {
-        Some(text) => format!("{text}{}\"key\":{}}}", if fields.is_empty() { "" } else { "," }, new_key()),
-        None => text.to_owned(),
+    Ok(match text.strip_suffix('}') {
+        Some(unclosed) if !fields.contains_key(KEY) => {
+            let comma = if fields.is_empty() { "" } else { "," };
+            format!("{unclosed}{comma}\"key\":{}}}", new_key())
+        }
+        _ => text.to_owned(),
     })
 }
 
@@ -417,7 +439,8 @@ async fn next_batch(lines: &mut Receiver<Line>, template: &Template) -> Vec<Line
 /// # Errors
 /// They don't fit in one batch.
 async fn only_batch(lines: &mut Receiver<Line>, template: &Template) -> Result<Vec<Line>, UsageError> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while let Some(line) = lines.recv().await.map(|line| template.encode(line)) {
         if line.text.is_err() {
             return Ok(vec![line]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// Both limits allow for two batches.
+/// The queue holds up to two full batches, both in items and in bytes.
 const ITEMS_MAX: usize = 2_000;
 const BYTES_MAX: u32 = 8 * 1024 * 1024;
 
@@ -46,6 +46,9 @@ impl<T> Receiver<T> {
     /// Waits for an item, and takes up to `limit` that are available. Returns `None` at the end of the input.
     pub(super) async fn recv_many(&mut self, limit: usize) -> Option<Vec<T>> {
         let mut items = Vec::new();
-        (self.0.recv_many(&mut items, limit).await > 0).then(|| items.into_iter().map(|(item, _)| item).collect())
+        if self.0.recv_many(&mut items, limit).await == 0 {
+            return None;
+        }
+        Some(items.into_iter().map(|(item, _)| item).collect())
     }
 }

@@ -33,6 +33,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             client.fetch(Method::GET, ROUTE, Idempotent::YES, |request| request).await?;
         return Ok(output::choose(matches, &list, || table(revocations)));
     }
+
     let argument = |name| matches.get_one::<String>(name).cloned();
     let target = NewRevocation { token: argument("id"), subject: argument("subject"), ticket: None };
     match command {

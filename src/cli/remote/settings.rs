@@ -67,9 +67,10 @@ pub(super) fn body(matches: &ArgMatches) -> SettingsPatch<String> {
     };
     let permission =
         |name: &String| if name == "manage" { EndPermissionBody::Manage } else { EndPermissionBody::Publish };
-    // The node refuses what is too long.
+    // A duration that overflows is sent as the maximum, which the node then refuses.
     let end_after = |after: &Expiry| expire_after_seconds(*after).map(|seconds| seconds.try_into().unwrap_or(u32::MAX));
     let presence_log = matches.get_one::<String>("presence-log").cloned();
+
     SettingsPatch {
         retention: (retention != RetentionBody::default()).then_some(Object(retention)),
         presence: matches.get_one("presence").copied(),

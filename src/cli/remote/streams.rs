@@ -30,7 +30,10 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let mut filter = given(matches, &["user", "topic"]);
     filter.extend([("slow", matches.get_flag("slow").to_string()), ("limit", "1000".to_owned())]);
-    let (mut streams, mut unanswered, mut after) = (Vec::new(), BTreeSet::new(), None);
+
+    let mut streams = Vec::new();
+    let mut unanswered = BTreeSet::new();
+    let mut after = None;
     loop {
         let query: Vec<_> = filter.iter().cloned().chain(after.map(|after| ("after", after))).collect();
         let page = client.fetch::<ClusterStreams<Value>>(Method::GET, "/cluster/streams", Idempotent::YES, |request| {
@@ -44,6 +47,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             break;
         }
     }
+
     for node in &unanswered {
         notice("streams", &format!("node {node} didn't answer, so its streams are missing"));
     }
@@ -54,7 +58,9 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 pub(super) fn table(streams: &[OpenStream]) -> String {
     let rows = streams.iter().map(|stream| {
         let mut names = [stream.topics.as_slice(), &stream.patterns].concat();
-        names.extend((stream.more > 0).then(|| format!("and {} more", stream.more)));
+        if stream.more > 0 {
+            names.push(format!("and {} more", stream.more));
+        }
         [
             columns::cell(stream.node),
             stream.id.to_string(),

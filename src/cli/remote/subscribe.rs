@@ -119,10 +119,12 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 /// Applies `--timeout`.
 async fn with_timeout(matches: &ArgMatches, following: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let Some(time) = matches.get_one::<Duration>("timeout") else { return following.await };
-    let waits = matches.contains_id("count") || matches.get_flag("exit-at-ready");
+    let expects_messages = matches.contains_id("count") || matches.get_flag("exit-at-ready");
     match timeout(*time, following).await {
         Ok(done) => done,
-        Err(_) if waits => Err(TimedOut(format!("not all expected messages arrived within {time:?}")).into()),
+        Err(_) if expects_messages => {
+            Err(TimedOut(format!("not all expected messages arrived within {time:?}")).into())
+        }
         Err(_) => Ok(()),
     }
 }
@@ -136,6 +138,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
         None => PIPE_FORMAT,
     };
     let reads_one_topic = matches!(selection(matches).as_slice(), [("topic", _)]);
+
     let mut subscription = subscribe(matches, client, file);
     let mut connection = ConnectionNotice::new("sub");
     let mut is_done = false;
@@ -145,6 +148,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
         if !matches!(event, Some(Event::Away(_))) {
             connection.connected();
         }
+
         match event {
             Some(Event::Message(message)) => {
                 print(&if is_json { message.json.clone() } else { formatted(format, &message) })?;
@@ -167,9 +171,10 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
             Some(Event::Away(error)) => connection.lost(error),
             Some(Event::Ended(_) | Event::Presence(_)) | None => {}
         }
+
         if let Some((file, cursor)) = file.zip(cursor) {
             file.advance(cursor);
-            // Lets a signal stop it between two messages, also while more are waiting.
+            // Yielding lets a signal stop the command between two messages, even if more are already buffered.
             tokio::task::yield_now().await;
         }
     }
@@ -187,7 +192,7 @@ fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorF
     {
         query.push(("tail", length.to_string()));
         let mut subscription = client.subscribe(query).starting(cursor, None);
-        // A saved cursor must not pass a message that wasn't printed.
+        // The limit drops messages, and a saved cursor must never move past a message that wasn't printed.
         if file.is_none() {
             subscription.limit_tail(length);
         }
@@ -200,7 +205,9 @@ fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorF
         None if from == "now" => Some(Start::ago(Duration::ZERO)),
         None => config::duration(&from).map(Start::ago),
     };
-    query.extend(start.is_none().then_some(("after", from)));
+    if start.is_none() {
+        query.push(("after", from));
+    }
     client.subscribe(query).starting(cursor, start)
 }
 
@@ -219,9 +226,9 @@ fn formatted(format: &str, message: &Message) -> String {
     while let Some(at) = rest.find(['{', '\\']) {
         let (before, from) = rest.split_at(at);
         text.push_str(before);
-        let (placeholder, after) = match from.find('}').filter(|_| from.starts_with('{')) {
-            Some(end) => from.split_at(end + 1),
-            None => from.split_at(from.chars().take(2).map(char::len_utf8).sum()),
+        let (placeholder, after) = match from.find('}') {
+            Some(end) if from.starts_with('{') => from.split_at(end + 1),
+            _ => from.split_at(from.chars().take(2).map(char::len_utf8).sum()),
         };
         let _ = match placeholder {
             "{id}" => write!(text, "{}", message.id),
@@ -238,8 +245,11 @@ fn formatted(format: &str, message: &Message) -> String {
         };
         rest = after;
     }
+
     text += rest;
-    text.truncate(text.strip_suffix('\n').map_or(text.len(), str::len));
+    if text.ends_with('\n') {
+        text.pop();
+    }
     text
 }
 

@@ -24,24 +24,30 @@ pub(super) fn options(matches: &ArgMatches, environment: EnvVars) -> anyhow::Res
     let flag = |name: &str| matches.get_one::<String>(name).map(String::as_str);
     let file = |name: &str| matches.get_one::<PathBuf>(name).map(PathBuf::as_path);
     let variable = |name: &str| variable(&environment, name);
+
     let (servers, context) = match (matches.get_many::<String>("server"), flag("context"), variable("REPL_SERVER")?) {
         (Some(servers), ..) => (servers.cloned().collect(), None),
         (None, None, Some(servers)) => (servers.split(',').map(str::to_owned).collect(), None),
         (None, name, _) => {
-            let name = name.map(str::to_owned).map_or_else(|| variable("REPL_CONTEXT"), |name| Ok(Some(name)))?;
+            let name = match name {
+                Some(name) => Some(name.to_owned()),
+                None => variable("REPL_CONTEXT")?,
+            };
             let context = load_context(&environment, name.as_deref())?;
             let servers = context.as_ref().map(|context| context.servers.clone());
             (servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]), context)
         }
     };
+
     let Context { token: stored, token_file, ca_file, .. } = context.unwrap_or_default();
-    // Never an option, since every user of the machine can read command lines.
+    // There is no option for the token itself, since every user of the machine can read command lines.
     let token = match (file("token-file"), variable("REPL_TOKEN")?, token_file) {
         (Some(path), ..) => Some(read_token(path)?),
         (None, Some(token), _) => Some(token),
         (None, None, Some(path)) => Some(read_token(&path)?),
         (None, None, None) => stored,
     };
+
     let ca_certificates = file("ca-file").or(ca_file.as_deref()).map(read_ca_certificates).transpose()?;
     let retry_timeout = matches.get_one("retry-timeout").copied();
     Ok(Options {

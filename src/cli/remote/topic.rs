@@ -17,6 +17,7 @@ pub(super) fn command() -> Command {
         let pattern = option("match", "PATTERN", help).conflicts_with("name");
         command.arg(name().required(false).required_unless_present("match")).arg(pattern)
     };
+
     command_group("topic", "List, create, change and delete topics")
         .subcommand(
             Command::new("list")
@@ -46,6 +47,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if let Ok(Some(pattern)) = matches.try_get_one::<String>("match") {
         return bulk_edit(command, pattern, matches, client).await;
     }
+
     let (mut topic, json): (TopicBody, _) = match command {
         "list" => return list(matches, client).await,
         "create" => {
@@ -62,6 +64,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         }
         _ => client.fetch(Method::GET, &route(name()?), Idempotent::YES, |request| request).await?,
     };
+
     if !output::is_json(matches) {
         topic.cluster_subscribers = cluster_subscribers(&topic.name, client).await;
     }
@@ -98,9 +101,12 @@ async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &
 
 async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let prefix = matches.get_one::<String>("prefix").map_or("", String::as_str);
-    // Only what will be printed is kept: as a tree, each of millions of topics would take kilobytes.
-    let (mut documents, mut table) = (Vec::new(), Table::default());
-    let (mut after, mut anonymous) = (None, false);
+    // Only the text to print is kept. There may be millions of topics, and each takes kilobytes as a parsed JSON value.
+    let mut documents = Vec::new();
+    let mut table = Table::default();
+    let mut after = None;
+    let mut anonymous = false;
+
     loop {
         let query: Vec<_> =
             [("prefix", prefix.to_owned())].into_iter().chain(after.map(|after| ("after", after))).collect();
@@ -113,12 +119,14 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
                 table.add(&body);
             }
         }
+
         anonymous |= page.anonymous == Some(true);
         after = page.next;
         if after.is_none() {
             break;
         }
     }
+
     if anonymous && documents.is_empty() && table.rows.is_empty() {
         let advice = "to send one, use --token-file, REPL_TOKEN or a context (repl context add)";
         notice("topic", &format!("topics that need a token are not listed: {advice}"));
@@ -139,7 +147,8 @@ async fn page(query: &[(&str, String)], client: &Client) -> anyhow::Result<Topic
     Ok(page?.0)
 }
 
-/// Only lists have this count. A topic is the first whose name starts with its own.
+/// Counts a topic's subscribers on all nodes. Only the list of topics has that count, so this lists the topics that
+/// have `name` as a prefix. The topic itself sorts first among them.
 async fn cluster_subscribers(name: &str, client: &Client) -> Option<u64> {
     let first = page(&[("prefix", name.to_owned()), ("limit", "1".to_owned())], client).await.ok()?.topics.pop()?;
     read::<TopicBody>(client, &first).ok().filter(|topic| topic.name == name)?.cluster_subscribers
@@ -148,6 +157,7 @@ async fn cluster_subscribers(name: &str, client: &Client) -> Option<u64> {
 #[derive(Default)]
 struct Table {
     rows: Vec<[String; 6]>,
+    /// Whether any row counts the subscribers of only one node.
     has_local_counts: bool,
 }
 

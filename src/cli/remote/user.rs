@@ -44,7 +44,8 @@ pub(super) fn command() -> Command {
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let name = matches.get_one::<String>("name").filter(|name| !name.is_empty()).context("a user is required")?;
-    let (route, query) = (format!("/users/{}", encoded(name)), given(matches, &["message", "topic"]));
+    let route = format!("/users/{}", encoded(name));
+    let query = given(matches, &["message", "topic"]);
     let (report, json) = client.fetch(Method::GET, &route, Idempotent::YES, |request| request.query(&query)).await?;
     Ok(output::choose(matches, &json, || describe(report)))
 }
@@ -54,6 +55,7 @@ fn describe(report: UserReport) -> String {
     let at_least = if more_streams > 0 { "at least " } else { "" };
     let count = output::pluralize(streams.len() + more_streams, "open stream");
     let scope = if nodes.iter().all(|node| node.answered) { "" } else { " on the nodes that answered" };
+
     let paragraphs = [
         Some(format!("{id} has {at_least}{count}{scope}\n")),
         (!streams.is_empty()).then(|| streams::table(&streams)),
@@ -66,13 +68,14 @@ fn describe(report: UserReport) -> String {
     paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
-/// Scripts read the verdict from the last line, so only a terminal gets several.
+/// Formats a verdict. Scripts read it from the last line, so it spans several lines only on a terminal.
 fn explain(verdict: VerdictBody) -> String {
-    let Some(Explanation { headline, fix, evidence }) = verdict.explanation.filter(|_| io::stdout().is_terminal())
-    else {
-        return single_line(&verdict.text) + "\n";
-    };
-    format!("{}\nFix: {}\nEvidence: {}\n", single_line(&headline), single_line(&fix), single_line(&evidence))
+    match verdict.explanation {
+        Some(Explanation { headline, fix, evidence }) if io::stdout().is_terminal() => {
+            format!("{}\nFix: {}\nEvidence: {}\n", single_line(&headline), single_line(&fix), single_line(&evidence))
+        }
+        _ => single_line(&verdict.text) + "\n",
+    }
 }
 
 fn timeline(history: Vec<UserRecord>) -> String {

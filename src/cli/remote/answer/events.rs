@@ -1,7 +1,6 @@
-//! Reads Server-Sent Events, such as a model's answer, and tells a whole answer from a part.
+//! Reads Server-Sent Events, such as an LLM's answer, and detects whether they are complete.
 
 use std::io::{self, Read};
-use std::mem;
 
 use super::progress::Progress;
 use crate::client::sse::{Parser, SseEvent};
@@ -10,10 +9,15 @@ use crate::text;
 /// Calls `send` with each event to store, until it returns false.
 ///
 /// # Errors
-/// Why the input is no complete answer.
+/// The reason why the input is not a complete answer.
 pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool) -> Result<(), String> {
-    let (mut parser, mut progress, mut buffer) = (Parser::default(), Progress::default(), [0; 16 * 1024]);
-    let (mut has_bytes, mut has_events, mut goes_on) = (false, false, true);
+    let mut parser = Parser::default();
+    let mut progress = Progress::default();
+    let mut buffer = [0; 16 * 1024];
+    let mut is_first_read = true;
+    let mut has_events = false;
+    let mut has_receiver = true;
+
     loop {
         let mut bytes = match input.read(&mut buffer) {
             Ok(0) => break,
@@ -21,9 +25,11 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool)
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(format!("can't read the input: {error}")),
         };
-        if !mem::replace(&mut has_bytes, true) {
+        if is_first_read {
+            is_first_read = false;
             bytes = text::strip_bom(bytes).map_err(|error| format!("can't read the input: {error}"))?;
         }
+
         for line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
             let mut complete = None;
             if !parser.feed(line, |event, _| complete = Some(event)) {
@@ -34,29 +40,31 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool)
             if !unknown.is_empty() && !begins_with_field(&unknown) {
                 return Err(no_event(&unknown));
             }
+
             has_events = true;
-            progress.follow(event, |event| goes_on = goes_on && send(event))?;
-            if !goes_on {
+            progress.follow(event, |event| has_receiver = has_receiver && send(event))?;
+            if !has_receiver {
                 return Ok(());
             }
         }
     }
+
     let is_within_event = parser.is_within_event();
     parser.feed(b"\n", |_, _| ());
     match parser.take_unknown() {
         unknown if unknown.is_empty() && (has_events || is_within_event) => progress.finish(is_within_event),
-        // This is all that a pipe shows of a `curl` that couldn't connect.
+        // If `curl` can't connect, the reader of its pipe sees only an empty input.
         unknown if unknown.is_empty() => Err("the input has no events".to_owned()),
         unknown if has_events => Err(no_event(&unknown)),
         unknown if is_from_ollama(&unknown) => {
             Err("the input has no events: use Ollama's /v1/chat/completions".to_owned())
         }
-        // Usually the provider's refusal.
+        // The text is usually the provider's error response.
         unknown => Err(format!("the input has no events: {unknown}")),
     }
 }
 
-/// The standard tells readers to ignore a field that they don't know.
+/// Whether a text begins like an SSE field. That is no error: the standard tells readers to ignore unknown fields.
 fn begins_with_field(text: &str) -> bool {
     let name = text.split([':', '\n']).next().unwrap_or_default();
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))

@@ -1,7 +1,10 @@
-//! `repl pub --sse`: writes an answer to its topic, as the clients' `pipe` does.
+//! `repl pub --sse`: writes a streamed LLM answer to its topic, as the clients' `pipe` does.
 //!
-//! Each message has a number, and a key that follows from its place, and is only stored after all before it. So of several writers, one
-//! that differs from the topic is refused before it has stored anything different: by the key, or by the number if that is forgotten.
+//! Each event of the input is a *piece*. It becomes one message, or several *parts* if it is too large.
+//!
+//! Messages are stored in order, each with a sequence number (`writerSeq`) and an idempotency key that is derived from
+//! its place in the answer. A second writer is therefore refused at its first message that differs from the topic:
+//! because of the key, or because of the sequence number if the node has forgotten the key.
 
 mod events;
 mod progress;
@@ -10,7 +13,6 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use anyhow::{Context, anyhow, ensure};
-use futures_util::future::OptionFuture;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -28,7 +30,9 @@ const CAUSE_CHARS_MAX: usize = 1_000;
 
 const LOST: &str = "this answer is lost: the topic holds that of another writer";
 
-/// Publishes Server-Sent Events, and ends the topic: as failed, unless it has them all. One that `appends` repeats no other writer.
+/// Publishes Server-Sent Events, and ends the topic. It ends as failed unless the complete answer was stored.
+///
+/// With `appends`, the events follow those that are already in the topic, instead of being deduplicated against them.
 pub(super) async fn write(
     client: &Client,
     route: &str,
@@ -40,32 +44,36 @@ pub(super) async fn write(
     let reading = std::thread::spawn(move || {
         events::read(input, |event| sender.send(event.kind.len() + event.data.len(), event))
     });
-    let (own_keys, unconfirmed) = (appends.then(Uuid::new_v4), VecDeque::new());
+
     let mut writer = Writer {
         client,
         route,
-        own_keys,
+        append_id: appends.then(Uuid::new_v4),
         prints,
-        unconfirmed,
+        unconfirmed: VecDeque::new(),
         pieces: 0,
         confirmed: 0,
         last_seq: 0,
         has_stored: false,
     };
+
     let written = match writer.copy(events).await {
         Ok(()) => {
             let answer = reading.join().unwrap_or_else(|_| Err("can't read the input".to_owned()));
             writer.end(answer.as_ref().err().map(String::as_str)).await.context("can't end the topic").map(|()| answer)
         }
-        Err(error) if matches!(code_of(&error), Some("key-reused" | "writer-seq-reused" | "topic-ended")) => Err(error),
+        Err(error) if matches!(refusal_code(&error), Some("key-reused" | "writer-seq-reused" | "topic-ended")) => {
+            Err(error)
+        }
         Err(error) => {
             let error = with_progress(error, writer.confirmed);
-            // If this fails too, `endAfterSeconds` tells the readers.
+            // If this fails too, readers wait until the topic's `endAfterSeconds` ends it.
             let _ = writer.end(Some("a piece could not be stored")).await;
             Err(error)
         }
     };
-    let answer = written.map_err(|error| match code_of(&error) {
+
+    let answer = written.map_err(|error| match refusal_code(&error) {
         Some("key-reused" | "writer-seq-reused") if writer.has_stored => anyhow!(LOST),
         Some("key-reused" | "writer-seq-reused") => anyhow!("{LOST}. To continue one that has not ended, add --append"),
         Some("topic-ended") if writer.has_stored => error.context("the answer was stopped"),
@@ -78,24 +86,27 @@ pub(super) async fn write(
 struct Writer<'a> {
     client: &'a Client,
     route: &'a str,
-    /// What its keys begin with, if it appends.
-    own_keys: Option<Uuid>,
-    /// Whether it prints the server's result for each message.
+    /// With `--append`, a random prefix that keeps this writer's idempotency keys apart from those of earlier writers.
+    append_id: Option<Uuid>,
+    /// Whether to print the server's result for each message.
     prints: bool,
     unconfirmed: VecDeque<Outgoing>,
+    /// The number of pieces that have been queued so far.
     pieces: u64,
+    /// The number of messages that the server has confirmed.
     confirmed: usize,
     last_seq: u64,
-    /// Whether a message was new to the topic.
+    /// Whether this writer has stored a new message, rather than only repeating stored ones.
     has_stored: bool,
 }
 
+/// A message that the server has not confirmed yet.
 struct Outgoing {
     piece: u64,
     key: String,
     /// The message with its key.
     json: String,
-    /// What it holds, if that is a whole piece.
+    /// The original event, in case it has to be split. `None` for a part, and for the message that ends the topic.
     event: Option<SseEvent>,
 }
 
@@ -123,19 +134,21 @@ impl Writer<'_> {
         let SseEvent { kind, data } = event.as_ref()?;
         let limit = self.client.message_bytes_max(self.route, json.len().min(MESSAGE_BYTES_MAX + 1)).await;
         let bytes = Part::bytes_within(limit.unwrap_or(MESSAGE_BYTES_MAX)).filter(|bytes| *bytes < data.len())?;
+
         let key_of = |part: Part| if part.number == 1 { key.clone() } else { format!("{key}.{}", part.number) };
         let message = |(part, text)| Outgoing::piece(*piece, key_of(part), kind, text, Some(part));
         Some(Part::split(data, bytes).map(message).collect())
     }
 
-    /// `cause` is why the answer has failed.
+    /// Ends the topic. With a `cause`, it ends as failed.
     async fn end(&mut self, cause: Option<&str>) -> anyhow::Result<()> {
         // Messages without a response may be stored. Only sending them again shows which key is next.
         if let Err(error) = self.flush().await
-            && code_of(&error).is_none()
+            && refusal_code(&error).is_none()
         {
             return Err(error);
         }
+
         let key = self.unconfirmed.front().map_or_else(|| self.next_key(), |refused| refused.key.clone());
         let value = cause.map(|cause| cause.chars().take(CAUSE_CHARS_MAX).collect::<String>());
         let members = [("end", Some(true.into())), ("headers", cause.map(|_| json!({ "repl.end": "failed" })))];
@@ -143,50 +156,59 @@ impl Writer<'_> {
         self.flush().await
     }
 
-    /// After a refusal, the first unconfirmed message is the refused one.
+    /// Publishes all queued messages. If one is refused, it stays at the front of the queue.
     async fn flush(&mut self) -> anyhow::Result<()> {
         let mut lines_max = BATCH_LINES_MAX;
         while !self.unconfirmed.is_empty() {
             let batch = self.next_batch(lines_max);
             let count = batch.len();
-            let number = self.own_keys.is_none().then(|| format!("?writerSeq={}", self.confirmed + 1));
-            match publish(self.client, &[self.route, &number.unwrap_or_default()].concat(), &batch, Atomic::No).await {
+            let route = match self.append_id {
+                Some(_) => self.route.to_owned(),
+                None => format!("{}?writerSeq={}", self.route, self.confirmed + 1),
+            };
+
+            match publish(self.client, &route, &batch, Atomic::No).await {
                 Ok(stored) => {
                     self.unconfirmed.drain(..stored.len());
                     self.confirmed += stored.len();
                     stored.iter().try_for_each(|stored| self.confirm(stored))?;
                 }
-                // A batch is refused as a whole because of one line, or because of its size.
+                // The whole batch was refused because of one line or its size. Halving it stores the lines before the cause.
                 Err(error) if count > 1 && (is_too_large(&error) || names_line(&error)) => lines_max = count / 2,
-                Err(error) => {
-                    let whole = self.unconfirmed.front().filter(|_| is_too_large(&error));
-                    let parts =
-                        OptionFuture::from(whole.map(|whole| self.split(whole))).await.flatten().ok_or(error)?;
+                Err(error) if is_too_large(&error) => {
+                    let Some(whole) = self.unconfirmed.front() else { return Err(error) };
+                    let parts = self.split(whole).await.ok_or(error)?;
                     self.unconfirmed = parts.into_iter().chain(self.unconfirmed.drain(1..)).collect();
                     lines_max = BATCH_LINES_MAX;
                 }
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
     fn next_batch(&self, lines_max: usize) -> Vec<(u64, String)> {
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        let fits = |message: &&Outgoing| {
-            let before = bytes;
+        for message in self.unconfirmed.iter().take(lines_max) {
+            batch.push((message.piece, message.json.clone()));
             bytes += message.json.len();
-            before < BATCH_BYTES_MAX / 4
-        };
-        let line = |message: &Outgoing| (message.piece, message.json.clone());
-        self.unconfirmed.iter().take(lines_max).take_while(fits).map(line).collect()
+            if bytes >= BATCH_BYTES_MAX / 4 {
+                break;
+            }
+        }
+        batch
     }
 
     fn confirm(&mut self, stored: &Value) -> anyhow::Result<()> {
         let BatchMessage { seq, repeated, .. } = read(self.client, stored)?;
         self.has_stored |= !repeated;
-        // A publish may create the topic anew. An inbox doesn't show its `seq`.
+
+        // If `seq` doesn't grow, the topic was deleted and then created again. The exception is an inbox, which hides
+        // `seq` from its publishers by reporting 0.
         let last_seq = std::mem::replace(&mut self.last_seq, seq);
         ensure!(last_seq < seq || seq == 0, "the topic was deleted with the first pieces");
+
         if self.prints {
             lines::print(&stored.to_string()).context("can't write the output")?;
         }
@@ -194,7 +216,7 @@ impl Writer<'_> {
     }
 
     fn next_key(&self) -> String {
-        let prefix = self.own_keys.map_or_else(|| "piece".to_owned(), |id| id.simple().to_string());
+        let prefix = self.append_id.map_or_else(|| "piece".to_owned(), |id| id.simple().to_string());
         format!("{prefix}-{}", self.pieces + 1)
     }
 }
@@ -214,13 +236,13 @@ impl Outgoing {
 }
 
 /// The code of a refusal. After any other error, the batch may be stored.
-fn code_of(error: &anyhow::Error) -> Option<&str> {
+fn refusal_code(error: &anyhow::Error) -> Option<&str> {
     let Some(ClientError::Problem { status, code, .. }) = error.downcast_ref() else { return None };
     status.is_client_error().then_some(code)
 }
 
 fn is_too_large(error: &anyhow::Error) -> bool {
-    code_of(error) == Some("too-large")
+    refusal_code(error) == Some("too-large")
 }
 
 fn names_line(error: &anyhow::Error) -> bool {

@@ -1,8 +1,9 @@
-//! How far an answer has come. A pipe doesn't say why it ends, but the formats of Anthropic, OpenAI, Google and the AI SDK mark
-//! where an answer begins and where it is finished. docs/reference/pipe.md has their table.
+//! Tracks whether a streamed LLM answer is complete, unfinished or failed.
+//!
+//! The end of a pipe doesn't say whether its writer has succeeded. But the formats of Anthropic, OpenAI, Google and the
+//! AI SDK mark where an answer begins and where it is finished. docs/reference/pipe.md lists these events.
 
 use std::collections::BTreeSet;
-use std::mem;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -11,11 +12,11 @@ use serde_json::Value;
 use crate::api::Object;
 use crate::client::sse::SseEvent;
 
-/// The beginnings of the types that the AI SDK may send between `start` and its first step.
+/// The prefixes of the event types that the AI SDK may send between `start` and its first step.
 const BEFORE_STEP: [&str; 6] = ["data-", "message-", "reasoning-", "source-", "text-", "tool-"];
 
-/// The types with which the AI SDK answers after all.
-const ANSWERING: [&str; 4] = ["text-delta", "tool-input-available", "tool-call", "file"];
+/// The AI SDK's event types that carry content. After an error, they show that the answer has recovered.
+const CONTENT_EVENTS: [&str; 4] = ["text-delta", "tool-input-available", "tool-call", "file"];
 
 /// The finish reasons and statuses that report an abort or an error. Limits and content filters are not failures.
 const FAILURE_REASONS: &[&str] = &[
@@ -40,7 +41,8 @@ const FAILURE_REASONS: &[&str] = &[
 
 const DONE: &str = "[DONE]";
 
-/// What the data of a provider's event may say about the answer. Each member may be anything.
+/// The fields of an event's data that may show the state of the answer. They accept any JSON, because an application's
+/// own events may use the same names.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ProviderData {
@@ -121,7 +123,7 @@ struct ProviderError {
     message: String,
 }
 
-/// What a choice or a candidate says.
+/// The state of one of an answer's alternatives: an OpenAI choice or a Gemini candidate.
 #[derive(Default)]
 struct Choice {
     index: u64,
@@ -133,93 +135,114 @@ struct Choice {
 pub(super) struct Progress {
     /// Whether the source is a provider, whose errors are final. The AI SDK and applications may go on after theirs.
     is_provider: bool,
+    /// Whether an event has opened the answer, and none has closed it yet.
     is_open: bool,
-    /// An application's own events may begin with `start` too, so it only counts until one of those comes.
+    /// Whether the AI SDK's `start` event has come, followed only by events that may precede its first step. An
+    /// application's own events may begin with `start` too, so any other event resets this.
     has_started: bool,
-    /// The choices, by their index.
+    /// The indexes of the choices that still need a finish reason.
     unfinished: BTreeSet<u64>,
+    /// The indexes of the choices that have a finish reason.
     finished: BTreeSet<u64>,
-    /// An error that fails the answer if it is the last event.
-    held: Option<SseEvent>,
-    /// The cause in an error part of the AI SDK that no answer has followed.
-    unanswered: Option<String>,
+    /// An error event that is held back until the next event. It fails the answer if it is the last one.
+    held_error: Option<SseEvent>,
+    /// The cause of an error from the AI SDK, until further content shows that the answer has recovered.
+    unrecovered_error: Option<String>,
 }
 
 impl Progress {
-    /// Takes the next event, and calls `store` with those that the topic gets now.
+    /// Processes the next event, and calls `store` with each event that can now be published.
     ///
     /// # Errors
     /// The event says that the answer has failed.
     pub(super) fn follow(&mut self, event: SseEvent, mut store: impl FnMut(SseEvent)) -> Result<(), String> {
-        if let Some(SseEvent { kind, data }) = self.held.take() {
+        if let Some(SseEvent { kind, data }) = self.held_error.take() {
             if event.data == DONE {
                 return Err(data);
             }
-            // Nodes reserve this type.
+            // Nodes reserve the event type `error`.
             store(SseEvent { kind: if kind == "error" { "source.error".to_owned() } else { kind }, data });
         }
+
         let data: ProviderData = serde_json::from_str(&event.data).map(|Object(data)| data).unwrap_or_default();
-        let (own, choices) = (data.kind.as_str().or(data.event_type.as_str()), data.choices());
-        let kind = own.unwrap_or(&event.kind);
+        let choices = data.choices();
+        let json_type = data.kind.as_str().or(data.event_type.as_str());
+        let kind = json_type.unwrap_or(&event.kind);
         self.is_provider |=
             !choices.is_empty() || matches!(kind, "message_start" | "response.created" | "interaction.created");
 
-        let is_part = !self.is_provider && own == Some("error") && (is_set(&data.error_text) || self.is_open);
-        let has_error = matches!(event.kind.as_str(), "" | "message") && is_set(&data.error);
-        if event.kind == "error" || !is_part && (has_error || self.is_provider && own == Some("error")) {
+        let is_sdk_error =
+            !self.is_provider && json_type == Some("error") && (is_set(&data.error_text) || self.is_open);
+        let has_error_field = matches!(event.kind.as_str(), "" | "message") && is_set(&data.error);
+        let is_provider_error = self.is_provider && json_type == Some("error");
+        let data_reports_error = !is_sdk_error && (has_error_field || is_provider_error);
+        if event.kind == "error" || data_reports_error {
             if self.is_provider {
                 return Err(event.data);
             }
-            self.held = Some(event);
+            self.held_error = Some(event);
             return Ok(());
         }
+
         let cause = |text: Option<&str>| text.unwrap_or(&event.data).to_owned();
-        if is_part {
-            self.unanswered.get_or_insert_with(|| cause(data.error_text.as_str()));
-        } else if own == Some("finish") && data.finish_reason == "error" {
-            self.unanswered.get_or_insert_with(|| ended_with("error"));
-        } else if own.is_some_and(|own| ANSWERING.contains(&own)) {
-            self.unanswered = None;
+        if is_sdk_error {
+            self.unrecovered_error.get_or_insert_with(|| cause(data.error_text.as_str()));
+        } else if json_type == Some("finish") && data.finish_reason == "error" {
+            self.unrecovered_error.get_or_insert_with(|| ended_with("error"));
+        } else if json_type.is_some_and(|name| CONTENT_EVENTS.contains(&name)) {
+            self.unrecovered_error = None;
         }
+
         let failure = if kind == "response.failed" {
             Some(cause(object(&data.response).map(|FailedResponse { error }| error.message).as_deref()))
         } else if self.is_provider
             && let Some(reason) = data.failure_reason(kind, &choices)
         {
             Some(ended_with(reason))
+        } else if json_type == Some("abort") && (self.is_open || self.has_started) {
+            Some("the answer was aborted".to_owned())
         } else {
-            (own == Some("abort") && (self.is_open || self.has_started)).then(|| "the answer was aborted".to_owned())
+            None
         };
-        self.follow_type(own, kind, event.data == DONE);
+
+        self.follow_type(json_type, kind, event.data == DONE);
         choices.iter().for_each(|choice| self.follow_choice(choice));
         store(event);
         failure.map_or(Ok(()), Err)
     }
 
+    /// Checks that the answer is complete at the end of the input.
+    ///
     /// # Errors
-    /// Why the answer is not whole, if its source ends here.
+    /// The reason why the answer is incomplete.
     pub(super) fn finish(self, is_within_event: bool) -> Result<(), String> {
         let is_unfinished = self.is_open || self.has_started || !self.unfinished.is_empty();
         let causes = [
-            self.held.map(|error| error.data),
+            self.held_error.map(|error| error.data),
             is_within_event.then(|| "the input stops within an event".to_owned()),
-            self.unanswered,
+            self.unrecovered_error,
             is_unfinished.then(|| "the input stops before the provider's last event".to_owned()),
         ];
         causes.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
-    fn follow_type(&mut self, own: Option<&str>, kind: &str, is_done: bool) {
+    /// Opens or closes the answer. `json_type` is the type in the event's data, and `kind` falls back to its SSE type.
+    fn follow_type(&mut self, json_type: Option<&str>, kind: &str, is_done: bool) {
         let is_before_step = kind == "file" || BEFORE_STEP.iter().any(|beginning| kind.starts_with(beginning));
-        self.has_started = own == Some("start") || self.has_started && is_before_step;
+        self.has_started = json_type == Some("start") || self.has_started && is_before_step;
         self.is_open = match kind {
             "message_start" | "response.created" | "interaction.created" | "start-step" | "text-start" => true,
             "message_stop" | "response.completed" | "response.incomplete" | "interaction.completed" | "finish" => false,
             _ => self.is_open && !is_done,
         };
-        // Some providers send no `finish_reason`. One that does owes it for every choice.
-        if is_done && mem::take(&mut self.finished).is_empty() {
-            self.unfinished.clear();
+
+        // Some providers never send a `finish_reason`, so `[DONE]` finishes their choices. A provider that has sent one
+        // must send one for every choice.
+        if is_done {
+            if self.finished.is_empty() {
+                self.unfinished.clear();
+            }
+            self.finished.clear();
         }
     }
 
@@ -227,8 +250,8 @@ impl Progress {
         if is_set(finish_reason) {
             self.finished.insert(index);
             self.unfinished.remove(&index);
-        // Some providers send an empty chunk after the last one.
         } else if !self.finished.contains(&index) || has_content {
+            // Only content reopens a finished choice, because some providers send an empty chunk after the last one.
             self.finished.remove(&index);
             self.unfinished.insert(index);
         }
@@ -252,19 +275,21 @@ impl ProviderData {
         })
     }
 
-    /// Empty if they are an application's, such as those of a poll.
+    /// The choices or candidates of a provider. Empty if the fields hold an application's data, such as the choices of a poll.
     fn choices(&self) -> Vec<Choice> {
         let choices: Vec<ChatChoice> = objects(&self.choices).collect();
         if choices.iter().any(|choice| choice.delta.is_some() || choice.finish_reason.is_some()) {
             return choices.iter().map(ChatChoice::progress).collect();
         }
+
         let candidates: Vec<Candidate> = objects(&self.candidates).collect();
-        if candidates.iter().any(Candidate::is_of_gemini) {
+        if candidates.iter().any(Candidate::is_from_gemini) {
             return candidates.iter().map(Candidate::progress).collect();
         }
+
         // Azure opens an answer with a chunk that has neither a choice nor a model.
         let is_opening = self.model == "" && self.choices.as_array().is_some_and(Vec::is_empty);
-        is_opening.then(Choice::default).into_iter().collect()
+        if is_opening { vec![Choice::default()] } else { Vec::new() }
     }
 }
 
@@ -280,7 +305,7 @@ impl ChatChoice {
 }
 
 impl Candidate {
-    fn is_of_gemini(&self) -> bool {
+    fn is_from_gemini(&self) -> bool {
         let Content { role, parts } = object(&self.content).unwrap_or_default();
         is_set(&self.finish_reason) || parts.is_array() || role == "model"
     }
@@ -302,6 +327,7 @@ fn ended_with(reason: &str) -> String {
     format!("the provider ended the answer with the reason {reason}")
 }
 
+/// Deserializes `null` as `Some`, to distinguish it from a missing field.
 fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(from).map(Some)
 }
@@ -314,6 +340,7 @@ fn objects<T: DeserializeOwned>(list: &Value) -> impl Iterator<Item = T> {
     list.as_array().into_iter().flatten().filter_map(object)
 }
 
+/// Whether a field has a value other than `null`, `false`, 0 or the empty string.
 fn is_set(member: &Value) -> bool {
     !(member.is_null() || *member == false || *member == 0 || *member == "")
 }

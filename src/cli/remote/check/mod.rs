@@ -97,14 +97,20 @@ struct Measured {
     certificate_days: Option<i64>,
 }
 
-async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
+/// Reads the thresholds from the command line.
+fn read_thresholds(matches: &ArgMatches) -> anyhow::Result<Thresholds> {
     let number = |name: &str| matches.get_one::<u64>(name).copied();
-    let overrides = [
-        (matches.value_source("lag-warning") == Some(ValueSource::CommandLine), FindingCode::NodeLagging),
-        (number("certificate-warning") < Some(CERTIFICATE_WARNING_DAYS), FindingCode::CertificateExpiring),
-    ];
-    let mut thresholds = Thresholds {
-        overridden: overrides.into_iter().filter_map(|(applies, code)| applies.then_some(code)).collect(),
+
+    let mut overridden = Vec::new();
+    if matches.value_source("lag-warning") == Some(ValueSource::CommandLine) {
+        overridden.push(FindingCode::NodeLagging);
+    }
+    if number("certificate-warning") < Some(CERTIFICATE_WARNING_DAYS) {
+        overridden.push(FindingCode::CertificateExpiring);
+    }
+
+    let thresholds = Thresholds {
+        overridden,
         lag_warning: number("lag-warning").unwrap_or(u64::MAX),
         lag_critical: number("lag-critical").unwrap_or(u64::MAX),
         down_warning: number("down-warning").unwrap_or(u64::MAX),
@@ -115,6 +121,11 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     if thresholds.lag_warning > thresholds.lag_critical || thresholds.down_warning > thresholds.down_critical {
         bail!("a --…-critical limit is lower than its --…-warning limit");
     }
+    Ok(thresholds)
+}
+
+async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
+    let mut thresholds = read_thresholds(matches)?;
     let single = |server| Client::new(Options { servers: vec![server], ..options.clone() });
     let clients = options.servers.iter().cloned().map(single).collect::<Result<Vec<_>, _>>()?;
     let now = Timestamp::now();
@@ -155,20 +166,26 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         }
     };
     let presented = join_all(clients.iter().zip(&ready).map(certificates_of)).await;
+
     let mut findings = Vec::new();
-    // Clients skip a server that is not ready if there are others.
+    // A server that is not ready is only a warning while clients can fail over to another one.
     let level = if ready.iter().any(Result::is_ok) { Level::Warning } else { Level::Critical };
     for ((client, response), presented) in clients.iter().zip(&ready).zip(&presented) {
         let server = client.server();
         let expiring = certificates::check(&server, *presented, thresholds.certificate_days, now);
-        thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpiring));
+        if !expiring.is_empty() {
+            thresholds.overridden.push(FindingCode::CertificateExpiring);
+        }
         findings.extend(expiring);
         let error = response.as_ref().err();
         findings.extend(error.and_then(|error| check_error(&server, error, level, cluster, &thresholds)));
     }
-    if let Some(last) = findings.last_mut().filter(|_| !ready.iter().any(responds)) {
+    if !ready.iter().any(responds)
+        && let Some(last) = findings.last_mut()
+    {
         last.text += ". Check that the node is running, or name the others with --server";
     }
+
     if let Some(cluster) = cluster {
         findings.extend(check_cluster(cluster, &thresholds));
     } else if let Some(first_error) = first_error {
@@ -179,6 +196,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         }
         findings.push(Finding::new(Level::Unknown, format!("can't get the state of the cluster: {first_error}")));
     }
+
     let measured =
         Measured { cluster: cluster.map(verdict::measure), certificate_days: certificates::days(&presented, now) };
     Ok(Report { health: cluster.map(health::of), findings, measured: Some(measured), thresholds })
@@ -235,6 +253,7 @@ impl Report {
         if let Some(Measured { certificate_days: Some(days), .. }) = self.measured {
             measured.push(format!("certificateDays={days};{certificate_days}:;0:"));
         }
+
         let bar = if measured.is_empty() { "" } else { " | " };
         let texts: Vec<&str> = texts.iter().map(|text| text.trim_end_matches('.')).collect();
         let texts = match &self.health {
@@ -244,6 +263,7 @@ impl Report {
             }
             _ => texts.join("; "),
         };
+
         // Monitoring systems parse everything after a pipe as performance data.
         let texts = texts.replace('|', "/").replace('\n', " ");
         format!("{}: {texts}{bar}{}\n", self.level().name().to_uppercase(), measured.join(" "))

@@ -73,6 +73,7 @@ pub(super) fn check_cluster(cluster: &ClusterBody, thresholds: &Thresholds) -> V
         Some((level(lag, thresholds.lag_warning, thresholds.lag_critical)?, finding))
     };
     let lagging: Vec<(Level, HealthFinding)> = cluster.nodes.iter().filter_map(lagging).collect();
+
     let level_of = |finding: &HealthFinding| match finding.code {
         // The `NoQuorum` finding already lists the nodes that are down.
         FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
@@ -83,9 +84,14 @@ pub(super) fn check_cluster(cluster: &ClusterBody, thresholds: &Thresholds) -> V
     };
     let reported = health.findings.iter().filter_map(|finding| Some(Finding::new(level_of(finding)?, finding.line())));
     let lagging = lagging.iter().map(|(level, finding)| Finding::new(*level, finding.line()));
-    let (members, expected) = (cluster.nodes.len() as u64, thresholds.nodes);
-    let too_few = (members < expected).then(|| format!("only {members} of {expected} nodes are in the cluster"));
-    reported.chain(lagging).chain(too_few.map(|text| Finding::new(Level::Warning, text))).collect()
+
+    let mut findings: Vec<Finding> = reported.chain(lagging).collect();
+    let members = cluster.nodes.len() as u64;
+    let expected = thresholds.nodes;
+    if members < expected {
+        findings.push(Finding::new(Level::Warning, format!("only {members} of {expected} nodes are in the cluster")));
+    }
+    findings
 }
 
 /// Whether the findings on the cluster already report that the node with this URL is down.

@@ -18,7 +18,7 @@ pub(super) enum Key {
 /// Parses keys from bytes. Arrow keys send three.
 #[derive(Debug, Default)]
 struct Keyboard {
-    /// Bytes of an escape sequence so far.
+    /// How many bytes of the current escape sequence have arrived.
     escaped: usize,
 }
 
@@ -44,7 +44,7 @@ impl Keyboard {
 /// Reads keys until standard input ends.
 pub(super) fn listen() -> UnboundedReceiver<Key> {
     let (send, keys) = mpsc::unbounded_channel();
-    // Blocked in a read until the process exits.
+    // The thread is never joined, since it may be blocked in a read until the process exits.
     thread::spawn(move || {
         let mut keyboard = Keyboard::default();
         for byte in io::stdin().lock().bytes().map_while(Result::ok) {

@@ -42,7 +42,7 @@ pub(super) struct Topic {
     pub(super) rate: Option<f64>,
     pub(super) messages: u64,
     pub(super) bytes: u64,
-    /// Only on the node that sends the samples.
+    /// The number of subscribers on the node that sends the samples.
     pub(super) subscribers: usize,
 }
 
@@ -91,12 +91,12 @@ impl Load {
         self.seconds().is_some()
     }
 
-    /// In the whole cluster.
+    /// The publish rate of the whole cluster.
     pub(super) fn messages_per_second(&self) -> Option<f64> {
         self.rate(|counters| counters.position)
     }
 
-    /// On the node that sends the samples.
+    /// The delivery rate of the node that sends the samples.
     pub(super) fn deliveries_per_second(&self) -> Option<f64> {
         self.rate(|counters| counters.deliveries)
     }
@@ -113,7 +113,7 @@ impl Load {
                 health: state(node),
                 since_contact_ms: node.silent_ms,
                 lag: node.lag,
-                // Out of date if the node doesn't respond, in which case it has no lag.
+                // A node that doesn't respond has no lag. Its other figures are then out of date, and are left out.
                 cpu: node.lag.and(node.cpu),
                 connections: node.lag.and(Some(node.connections)),
                 rate: node.lag.and(rate),
@@ -123,13 +123,13 @@ impl Load {
         self.now.cluster.nodes.iter().map(node).collect()
     }
 
-    /// A sample may contain only some of the cluster's topics.
+    /// The sampled topics in this order. A sample may contain only some of the cluster's topics.
     pub(super) fn topics(&self, sort: Sort) -> Vec<Topic> {
         let topic = |topic: &TopicBody| {
             let prev = self.before.iter().flat_map(|before| &before.topics).find(|prev| prev.name == topic.name);
             Topic {
                 name: topic.name.clone(),
-                // A new topic starts at 1.
+                // A topic that the earlier sample lacks counts as new, so its sequence numbers began at 1.
                 rate: self.per_second(prev.map_or(1, |prev| prev.next_seq), topic.next_seq),
                 messages: topic.messages,
                 bytes: topic.bytes,
@@ -137,6 +137,7 @@ impl Load {
             }
         };
         let mut topics: Vec<Topic> = self.now.topics.iter().map(topic).collect();
+
         // They arrive sorted by name, which the stable sort keeps for equal values.
         match sort {
             Sort::Rate => topics.sort_by(|a, b| b.rate.unwrap_or_default().total_cmp(&a.rate.unwrap_or_default())),
@@ -160,6 +161,7 @@ impl Load {
                 })
             })
             .collect();
+
         let topics: Vec<Value> = self
             .topics(sort)
             .into_iter()
@@ -171,6 +173,7 @@ impl Load {
                 })
             })
             .collect();
+
         let cluster = &self.now.cluster;
         json!({
             "cluster": cluster.cluster,
@@ -199,9 +202,12 @@ impl Load {
 
     /// Time between the two samples, if the same node has sent both without a restart.
     fn seconds(&self) -> Option<f64> {
-        let (now, before) = (&self.now, self.before.as_ref()?);
-        let is_same_node = now.cluster.node == before.cluster.node;
-        let ms = now.time_ms.checked_sub(before.time_ms).filter(|ms| *ms > 0 && is_same_node)?;
+        let before = self.before.as_ref()?;
+        if before.cluster.node != self.now.cluster.node {
+            return None;
+        }
+
+        let ms = self.now.time_ms.checked_sub(before.time_ms).filter(|ms| *ms > 0)?;
         Some(std::time::Duration::from_millis(ms).as_secs_f64())
     }
 }

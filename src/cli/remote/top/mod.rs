@@ -50,10 +50,12 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if matches.get_flag("once") || is_json(matches) || !io::stdout().is_terminal() {
         let load = sample_twice(client).await?;
         let topics_max = matches.get_one::<u32>("topics").copied().unwrap_or(u32::MAX);
-        let (sort, topics_max) = (load::Sort::default(), usize::try_from(topics_max).unwrap_or(usize::MAX));
+        let topics_max = usize::try_from(topics_max).unwrap_or(usize::MAX);
+        let sort = load::Sort::default();
         let document = load.to_json(sort, topics_max);
         return Ok(output::choose(matches, &document, || render::text(&load, sort, topics_max)));
     }
+
     // Dropped last, so that the shell doesn't receive keys pressed on this screen.
     let raw = RawMode::enter_with_all_keys();
     let screen = Screen::enter().context("can't write to the terminal")?;
@@ -64,7 +66,8 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 
 /// Takes two samples from the same server, to compute rates.
 async fn sample_twice(client: &Client) -> anyhow::Result<Load> {
-    let (mut feed, mut last) = (client.feed(), None);
+    let mut feed = client.feed();
+    let mut last = None;
     loop {
         if let StatusEvent::Sample(sample) = feed.next().await? {
             let load = Load::new(receive(client, &sample)?, last.take());
@@ -96,9 +99,11 @@ struct LiveScreen<'a> {
 impl LiveScreen<'_> {
     async fn run(mut self) -> anyhow::Result<()> {
         let mut keys = keys::listen();
-        let (mut resized, mut terminated) = (signal(SignalKind::window_change())?, signal(SignalKind::terminate())?);
+        let mut resized = signal(SignalKind::window_change())?;
+        let mut terminated = signal(SignalKind::terminate())?;
         let mut feed = self.client.feed();
         self.view.notice = Some(format!("connecting to {}", self.client.server()));
+
         loop {
             let mut next = pin!(feed.next());
             let event = loop {
@@ -140,7 +145,7 @@ impl LiveScreen<'_> {
         Ok(())
     }
 
-    /// Returns false to quit.
+    /// Handles a key press. Returns false if the command should quit.
     fn press(&mut self, key: Key) -> bool {
         let view = &mut self.view;
         match key {

@@ -10,7 +10,7 @@ use crate::health::Severity;
 const BOLD: &str = "\x1b[1m";
 const REVERSE: &str = "\x1b[7m";
 
-/// Nodes take a third of the screen, but at least so many lines: all voters, and one for the others.
+/// The table of nodes may take a third of the screen, but at least this many lines: five voters, and a summary of the rest.
 const NODE_LINES_MIN: usize = 6;
 
 /// The state of the live screen.
@@ -24,7 +24,7 @@ pub(super) struct View {
     pub(super) server: String,
 }
 
-/// Without a load, it has only its first and its last line.
+/// Renders the live screen. Until there is a `load`, it has only the title and the status line.
 pub(super) fn screen(load: Option<&Load>, view: &View, (width, height): (usize, usize)) -> Vec<String> {
     let mut lines = vec![format!("{BOLD}repl top{}  {}", "\x1b[0m", view.server)];
     lines.extend(load.into_iter().flat_map(|load| tables(load, view, (width, height.saturating_sub(2)))));
@@ -37,6 +37,7 @@ pub(super) fn screen(load: Option<&Load>, view: &View, (width, height): (usize, 
 fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<String> {
     let mut lines = Vec::from(summary(load).map(|line| styled("", &line, width)));
     lines.push(String::new());
+
     let mut nodes = load.nodes();
     let others = fold(&mut nodes, NODE_LINES_MIN.max(height / 3));
     for (number, line) in columns::aligned(&node_rows(&nodes)).lines().enumerate() {
@@ -48,10 +49,12 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
         lines.push(styled(style, line, width));
     }
     lines.extend(others.map(|line| styled("", &line, width)));
+
     let health = health::of(&load.now.cluster);
     let style = if health.status == Severity::Critical { REVERSE } else { "" };
     lines.extend(health::lines(&health).flat_map(|line| wrapped(&line, width)).map(|line| styled(style, &line, width)));
     lines.push(String::new());
+
     let topics = load.topics(view.sort);
     // One line is for the heading of the topics.
     let space = height.saturating_sub(lines.len() + 1);
@@ -62,13 +65,15 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
     lines
 }
 
-/// If the nodes need more lines than this, keeps the voters and then those that are not up. Returns a line for the others.
+/// Shortens `nodes` to fit in `lines`, preferring voters, and then nodes that are not up. Returns a summary of the rest.
 fn fold(nodes: &mut Vec<Node>, lines: usize) -> Option<String> {
     if nodes.len() <= lines {
         return None;
     }
+
     nodes.sort_by_key(|node| (node.role == RoleBody::Learner, node.state == StateBody::Up));
     let others = nodes.split_off(lines - 1);
+
     let up = others.iter().filter(|node| node.state == StateBody::Up).count();
     let connections: u64 = others.iter().filter_map(|node| node.connections).sum();
     let lag = cell(others.iter().filter_map(|node| node.lag).max());
@@ -77,7 +82,8 @@ fn fold(nodes: &mut Vec<Node>, lines: usize) -> Option<String> {
 }
 
 fn help(load: &Load, sort: Sort) -> String {
-    let (sampled, count) = (load.now.topics.len(), load.now.topic_count);
+    let sampled = load.now.topics.len();
+    let count = load.now.topic_count;
     let listed = if sampled < count {
         format!("the first {sampled} of {count} topics by name")
     } else {
@@ -103,7 +109,8 @@ fn summary(load: &Load) -> [String; 2] {
         Some(total) => ("all nodes".to_owned(), Some(total.deliveries), total.streams),
         None => (format!("node {}", now.cluster.node), load.deliveries_per_second(), now.node.streams),
     };
-    let (messages, deliveries) = (rate(load.messages_per_second()), rate(deliveries));
+    let messages = rate(load.messages_per_second());
+    let deliveries = rate(deliveries);
     [
         health::headline(&now.cluster),
         format!("{messages} messages/s; {nodes}: {deliveries} deliveries/s, {streams} streams"),
@@ -160,7 +167,7 @@ fn rate(rate: Option<f64>) -> String {
     }
 }
 
-/// Cuts a line to the width of the screen. Reversed lines fill it.
+/// Cuts a line to the width of the screen. A line in reverse video is also padded to that width.
 fn styled(style: &str, line: &str, width: usize) -> String {
     let cut: String = line.chars().take(width).collect();
     if style == REVERSE { format!("{style}{cut:width$}") } else { format!("{style}{cut}") }
