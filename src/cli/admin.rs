@@ -26,10 +26,10 @@ use crate::api::cluster::ClusterBody;
 /// Longer than a node takes to give up on a request and say so.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A node searches for a minute where two nodes differ.
+/// If the data of two nodes differs, the search for the first difference takes up to a minute.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(80);
 
-/// For a node that catches up, and then prepares a backup of several gigabytes.
+/// Long enough for a node to catch up, and then to prepare a backup of several gigabytes.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 pub(super) const SAVING: &str = "saving";
@@ -64,7 +64,7 @@ pub(super) enum AdminError {
     Problem(ProblemDetails),
 }
 
-/// See RFC 9457.
+/// The body of an error response (RFC 9457).
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct ProblemDetails {
     detail: String,
@@ -88,9 +88,9 @@ pub(super) struct ResponseBody {
 /// What a node says about its backup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BackupReport {
-    /// The messages that it lacks, because the store is damaged.
+    /// The number of messages that the backup lacks, because the store is damaged.
     pub(super) missing_messages: u64,
-    /// Whether the node had caught up with a leader. `None`: its release doesn't tell.
+    /// Whether the node had caught up with a leader. `None` if its release is too old to report that.
     pub(super) is_recent: Option<bool>,
 }
 
@@ -101,7 +101,7 @@ impl ResponseBody {
 }
 
 impl Admin {
-    /// Does not connect yet.
+    /// Creates a client of the socket at `path`. Does not connect yet.
     pub(super) fn new(path: PathBuf) -> io::Result<Self> {
         Ok(Self { path, runtime: Builder::new_current_thread().enable_all().build()? })
     }
@@ -122,12 +122,12 @@ impl Admin {
         self.send(Method::POST, "/cluster/verify", "{}".into(), VERIFY_TIMEOUT)
     }
 
-    /// Between two polls.
+    /// Blocks for `time`, between two polls of the node.
     pub(super) fn pause(&self, time: Duration) {
         self.runtime.block_on(async { sleep(time).await });
     }
 
-    /// Streams a backup to `out`, and shows how far its node is.
+    /// Streams a backup to `out`. While the node catches up, `progress` shows its lag.
     pub(super) fn download_backup(&self, out: impl Write, progress: &Progress) -> anyhow::Result<BackupReport> {
         self.runtime.block_on(async {
             let sent = tokio::select! {
@@ -138,13 +138,16 @@ impl Admin {
             if !response.status().is_success() {
                 return Err(read(response).await.expect_err("the status is no success").into());
             }
+
             let header = |name| response.headers().get(name)?.to_str().ok();
             let report = BackupReport {
                 missing_messages: header(MISSING_MESSAGES).and_then(|count| count.parse().ok()).unwrap_or(0),
                 is_recent: header(RECENT).map(|recent| recent == "true"),
             };
+
             progress.describe(SAVING);
-            let (mut body, mut out) = (response.into_body(), progress.counting(out));
+            let mut body = response.into_body();
+            let mut out = progress.counting(out);
             while let Some(frame) = body.frame().await {
                 if let Ok(chunk) = frame.map_err(AdminError::Incomplete)?.into_data() {
                     out.write_all(&chunk)?;
@@ -169,10 +172,10 @@ impl Admin {
         }
     }
 
-    fn send(&self, method: Method, route: &str, body: Bytes, patience: Duration) -> Result<ResponseBody, AdminError> {
+    fn send(&self, method: Method, route: &str, body: Bytes, time_limit: Duration) -> Result<ResponseBody, AdminError> {
         let response = async {
             let response = async { read(self.request(method, route, body).await?).await };
-            timeout(patience, response).await.unwrap_or(Err(AdminError::Timeout(patience)))
+            timeout(time_limit, response).await.unwrap_or(Err(AdminError::Timeout(time_limit)))
         };
         self.runtime.block_on(response)
     }
@@ -181,8 +184,9 @@ impl Admin {
         let unreachable = |source| AdminError::Unreachable { path: self.path.clone(), source };
         let stream = UnixStream::connect(&self.path).await.map_err(unreachable)?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(AdminError::Connection)?;
-        // Ends with the runtime at the latest.
+        // The task ends with the connection, or when the runtime is dropped.
         tokio::spawn(connection);
+
         let request = Request::builder().method(method).uri(route).header("host", "localhost");
         let request = request.header("content-type", "application/json").body(Full::new(body));
         let request = request.expect("routes are made of numbers and fixed text");
@@ -197,6 +201,7 @@ async fn read(response: Response<Incoming>) -> Result<ResponseBody, AdminError> 
     if head.status.is_success() {
         return Ok(body);
     }
+
     let mut problem: ProblemDetails = body.read().unwrap_or_default();
     Err(problem.join_problems.take().map_or(AdminError::Problem(problem), AdminError::Joining))
 }

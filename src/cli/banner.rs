@@ -37,6 +37,7 @@ pub fn banner(started: &StartupReport) -> String {
     // The commands below are for this machine, which may be unable to reach the advertised URL. With TLS they need it anyway,
     // since the certificate is valid for no other host.
     let example_url = if *serves_tls { url } else { &local };
+
     let remote_hint = if started.listen.ip().is_unspecified() && *url == local {
         format!(
             " (from other machines: port {} at any address of this one; set --advertise to choose one)",
@@ -54,6 +55,7 @@ pub fn banner(started: &StartupReport) -> String {
     } else {
         (format!("off: everyone who can reach {} can publish and read", started.listen), "", "")
     };
+
     format!(
         "repl {version}, node {node} of cluster {cluster}
 

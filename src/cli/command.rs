@@ -112,6 +112,7 @@ pub(super) fn command() -> Command {
         .subcommand(super::completion::command())
         .subcommand(super::version::command())
         .args(SETTINGS.iter().chain([&CONFIG]).map(argument));
+
     WITHOUT_GLOBAL.iter().fold(command, |command, (path, _)| {
         let hide = |command: Command| command.args(unused_by(path).map(|setting| argument(setting).hide(true)));
         match path.split_once(' ') {
@@ -159,13 +160,17 @@ pub(super) fn with_advice(mut error: Error) -> Error {
         let advice = StyledStr::from("to start a node, run `repl` without a command");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice]));
     }
+
     if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidArg) {
         let mistaken = MISTAKEN_OPTIONS.iter().find(|(names, _)| names.contains(&name.as_str()));
-        // `repl pub orders FILE --lines`
+        // A file name was probably given as the value, as in `repl pub orders FILE --lines`.
         let conflicts = error.kind() == ErrorKind::ArgumentConflict && name.contains("VALUE");
         let advice = mistaken.map(|(_, advice)| *advice).or(conflicts.then_some("to read a file, name it with --file"));
         let elsewhere = || {
-            let option = name.strip_prefix("--").filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+            if error.kind() != ErrorKind::UnknownArgument {
+                return None;
+            }
+            let option = name.strip_prefix("--")?;
             let usages: Vec<_> = usages(&command(), "repl", option).into_iter().take(3).collect();
             (!usages.is_empty()).then(|| format!("other commands take it, such as {}", usages.join(", ")))
         };
@@ -181,19 +186,22 @@ pub(super) fn with_advice(mut error: Error) -> Error {
 
 /// The subcommands that take an option, such as `repl dev --nodes`.
 fn usages(command: &Command, path: &str, option: &str) -> Vec<String> {
-    let below = command.get_subcommands().flat_map(|command| {
-        let path = format!("{path} {}", command.get_name());
-        let inner = usages(command, &path, option);
-        let has_option = command.get_arguments().any(|one| one.get_long() == Some(option) && !one.is_hide_set());
-        has_option.then(|| format!("`{path} --{option}`")).into_iter().chain(inner)
-    });
-    below.collect()
+    let mut found = Vec::new();
+    for subcommand in command.get_subcommands() {
+        let path = format!("{path} {}", subcommand.get_name());
+        let has_option = subcommand.get_arguments().any(|arg| arg.get_long() == Some(option) && !arg.is_hide_set());
+        if has_option {
+            found.push(format!("`{path} --{option}`"));
+        }
+        found.extend(usages(subcommand, &path, option));
+    }
+    found
 }
 
 /// The settings on the command line, with their values.
 pub(super) fn flags(matches: &ArgMatches) -> impl Iterator<Item = (&'static Setting, Vec<String>)> {
     SETTINGS.iter().chain([&CONFIG]).filter_map(|setting| {
-        // An error for settings that the command doesn't have.
+        // The lookup fails for a setting that this command doesn't have.
         let texts = matches.try_get_many::<String>(setting.field).ok().flatten()?;
         Some((setting, texts.cloned().collect()))
     })
@@ -206,6 +214,7 @@ pub(super) fn misplaced_setting(matches: &ArgMatches) -> Option<String> {
         let flag = setting.flag();
         return Some(format!("{flag} has no effect before `{name}`: remove it, or put it after the command"));
     }
+
     WITHOUT_GLOBAL.iter().find_map(|(path, reason)| {
         let matches = path.split(' ').try_fold(matches, |matches, name| matches.subcommand_matches(name))?;
         let setting = unused_by(path).find(|setting| matches.value_source(setting.field).is_some())?;
@@ -213,12 +222,12 @@ pub(super) fn misplaced_setting(matches: &ArgMatches) -> Option<String> {
     })
 }
 
-/// The arguments of some settings.
+/// The arguments for the settings with these field names.
 pub(super) fn arguments(fields: &[&str]) -> impl Iterator<Item = Arg> {
     SETTINGS.iter().filter(|setting| fields.contains(&setting.field)).map(argument)
 }
 
-/// The arguments of all other settings, hidden since the help of a node lists them.
+/// The arguments for all settings that are not global. They are hidden, since `repl --help` lists them.
 pub(super) fn hidden_setting_args() -> impl Iterator<Item = Arg> {
     not_global().map(|setting| argument(setting).hide(true))
 }
@@ -227,7 +236,7 @@ fn global() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().chain([&CONFIG]).filter(|setting| GLOBAL.contains(&setting.field))
 }
 
-/// The global settings that a command of [`WITHOUT_GLOBAL`] doesn't use. `repl dev` passes the file on to its nodes.
+/// The global settings that a command of [`WITHOUT_GLOBAL`] doesn't use. `repl dev` passes `--config` on to its nodes.
 fn unused_by(command: &str) -> impl Iterator<Item = &'static Setting> {
     global().filter(move |setting| (command, setting.field) != ("dev", CONFIG.field))
 }
@@ -247,7 +256,7 @@ fn argument(setting: &'static Setting) -> Arg {
         Kind::Switch => {
             argument.action(ArgAction::Set).num_args(0..=1).default_missing_value("true").value_name("BOOL")
         }
-        // So that `-1` gives the error message of the setting.
+        // `-1` is accepted as a value, so that the setting reports the error instead of clap.
         Kind::One(name) => argument.action(ArgAction::Set).allow_negative_numbers(true).value_name(name),
         Kind::Many(name) => argument.action(ArgAction::Append).value_name(format!("{name}…")),
     }

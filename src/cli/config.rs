@@ -51,12 +51,14 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         let sources = Config::load_to_show(command::flags(matches), environment)?;
         return Ok(show(matches, &sources).into());
     }
+
     let loaded = Config::load_reporting_all_errors(command::flags(matches), environment);
     let warnings = loaded.as_ref().map(Config::all_warnings).unwrap_or_default();
-    // Also before an error, which they may explain.
+    // Warnings are printed even if there is an error, since they may explain it.
     if !output::is_json(matches) {
         warnings.iter().for_each(|warning| report::notice("config", &format!("warning: {warning}")));
     }
+
     let mut errors = startup_errors(loaded);
     match errors.pop() {
         None => Ok(valid(matches, &warnings).into()),

@@ -27,8 +27,10 @@ pub(super) fn shell_word(text: &str) -> String {
 
 /// Control characters (C0, DEL and C1) other than line feed and tab, and those that change the direction of the text after them.
 pub(super) fn is_special(letter: char) -> bool {
-    letter.is_control() && !matches!(letter, '\n' | '\t')
-        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    let is_control = letter.is_control() && !matches!(letter, '\n' | '\t');
+    let changes_direction =
+        matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    is_control || changes_direction
 }
 
 fn escape_where(text: &str, applies: fn(char) -> bool) -> String {

@@ -11,7 +11,7 @@ use crate::server::{Expelled, RunError};
 
 pub(super) const DONE: u8 = 0;
 pub(super) const FAILED: u8 = 1;
-/// The same as clap's.
+/// The code that clap also uses for an invalid command line.
 pub(super) const USAGE_ERROR: u8 = 2;
 /// Service managers are configured not to restart the node after this code.
 pub(super) const REMOVED: u8 = 3;
@@ -35,7 +35,7 @@ pub const EXIT_CODES: [(u8, &str); 8] = [
     (TIMED_OUT, "timeout"),
 ];
 
-/// Codes that only an option brings about. The length of [`EXIT_CODES`] is part of its released type.
+/// Codes that occur only with an option. They can't be added to [`EXIT_CODES`], whose length is part of its public type.
 const OPTIONAL_CODES: [(u8, &str); 1] = [(GAP, "messages are missing (with --exit-at-gap)")];
 
 /// Invalid options or input.

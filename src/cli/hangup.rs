@@ -1,6 +1,7 @@
 //! Detects that the terminal of this process was closed.
 //!
-//! SIGHUP can't tell: it also asks a node to reload its files, and a shell may forward it before the terminal is gone.
+//! SIGHUP is not a reliable sign of that. It also asks a node to reload its files, and a shell may forward it before the
+//! terminal is gone.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};

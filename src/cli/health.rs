@@ -12,7 +12,8 @@ pub(super) fn of(cluster: &ClusterBody) -> Health {
 
 /// The cluster in one line.
 pub(super) fn headline(cluster: &ClusterBody) -> String {
-    let (up, voters) = (cluster.voters_up(), cluster.voters().count());
+    let up = cluster.voters_up();
+    let voters = cluster.voters().count();
     let ephemeral = match cluster.nodes.iter().filter(|node| node.ephemeral && node.responds()).count() {
         0 => String::new(),
         count => format!(", and {}", pluralize(count, "ephemeral node")),

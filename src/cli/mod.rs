@@ -74,6 +74,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
             return if error.use_stderr() { exit::USAGE_ERROR.into() } else { ExitCode::SUCCESS };
         }
     };
+
     if let Some(text) = command::misplaced_setting(&matches) {
         let text = report::report(&UsageError::new(text).into(), false);
         if matches.subcommand_name() == Some("check") {
@@ -82,6 +83,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
         let _ = io::stderr().write_all(text.as_bytes());
         return exit::USAGE_ERROR.into();
     }
+
     let done = match matches.subcommand() {
         Some(("cluster", matches)) => cluster::run(matches, environment),
         Some(("backup", matches)) => backup::run(matches, environment),
@@ -105,6 +107,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
             served.map(|()| String::new().into())
         }
     };
+
     match done {
         Ok(CommandOutput { text, code }) => match print(&text) {
             Err(error) if code == exit::DONE => fail(&anyhow::Error::new(error).context("can't write the output")),
@@ -114,7 +117,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     }
 }
 
-/// A usage error quotes the argument, which may be a secret, a private key, or a URL with a password.
+/// Redacts the argument that a usage error quotes. It may be a secret, a private key, or a URL with a password.
 fn without_secrets(mut error: clap::Error) -> clap::Error {
     let is_stray =
         matches!(error.kind(), clap::error::ErrorKind::UnknownArgument | clap::error::ErrorKind::InvalidSubcommand);
@@ -125,7 +128,7 @@ fn without_secrets(mut error: clap::Error) -> clap::Error {
             && shown != *text
         {
             error.insert(kind, ContextValue::String(shown));
-            // A tip would quote it again.
+            // clap's suggestion would quote the argument again.
             error.remove(ContextKind::Suggested);
         }
     }

@@ -46,6 +46,7 @@ pub(super) fn is_json(matches: &ArgMatches) -> bool {
     matches!(matches.try_get_one::<String>("output"), Ok(Some(output)) if output == "json")
 }
 
+/// Returns `document` with `--output json`, and otherwise `text`.
 pub(super) fn choose(matches: &ArgMatches, document: &impl Display, text: impl FnOnce() -> String) -> String {
     if is_json(matches) { format!("{document}\n") } else { text() }
 }

@@ -18,6 +18,7 @@ pub(super) fn hand_back(command: &str, data_dir: &Path) {
     if !geteuid().is_root() {
         return;
     }
+
     let handed_back = File::open(data_dir).and_then(|directory| {
         let owner = directory.metadata()?;
         if owner.uid() == 0 {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Also the time before the first line, so that short operations show nothing.
+/// The time between updates. The first update waits as long, so that short operations show nothing.
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Moves to the start of the line, and clears it (ECMA-48).
@@ -25,10 +25,14 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn start(what: &str) -> Self {
-        let (what, bytes) = (Arc::new(Mutex::new(what.to_owned())), Arc::new(AtomicU64::new(0)));
+        let what = Arc::new(Mutex::new(what.to_owned()));
+        let bytes = Arc::new(AtomicU64::new(0));
+
         let display = io::stderr().is_terminal().then(|| {
             let (end, ended) = mpsc::channel();
-            let (what, bytes, begun) = (Arc::clone(&what), Arc::clone(&bytes), Instant::now());
+            let what = Arc::clone(&what);
+            let bytes = Arc::clone(&bytes);
+            let begun = Instant::now();
             let show = move || {
                 while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let line = line(&what.lock().expect(LOCK), begun.elapsed(), bytes.load(Ordering::Relaxed));

@@ -56,13 +56,15 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let plan = RecoveryPlan::of(&config.data_dir);
     drop(progress);
     let plan = plan.inspect(announce);
+
     if !matches.get_flag(FORCE) {
         let refusal = || UsageError::new(format!("nothing was changed: recovering needs --{FORCE}"));
         plan.with_context(refusal)?;
-        // Even a plan may create files, such as the ballast.
+        // Even planning may create files, such as the ballast file that reserves disk space.
         ownership::hand_back("recover", &config.data_dir);
         bail!(refusal());
     }
+
     let plan = plan?;
     let RecoveryPoint { entry, time } =
         plan.recovery_point().unwrap_or(RecoveryPoint { entry: LogIndex::default(), time: Timestamp::default() });

@@ -12,8 +12,11 @@ use crate::client::{ClientError, TlsFault};
 /// An error with its causes, and advice on what to do.
 pub(super) fn report(error: &anyhow::Error, is_usage_error: bool) -> String {
     let start_advice = error.downcast_ref::<StartAdvice>().map(ToString::to_string);
+    // The advice is the outermost error of the chain, but is printed last.
+    let errors = error.chain().skip(usize::from(start_advice.is_some()));
+
     let mut text = String::new();
-    for (depth, error) in error.chain().skip(start_advice.iter().len()).enumerate() {
+    for (depth, error) in errors.enumerate() {
         let _ = writeln!(text, "{}: {error}", if depth == 0 { "error" } else { "  because" });
     }
     if let Some(advice) = start_advice.as_deref().or_else(|| advice(error)) {
@@ -43,6 +46,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              surrounding whitespace. Base64 and hex are not decoded.",
         );
     }
+
     let is_held_back = error.is::<HeldBack>();
     let error = error.downcast_ref::<ClientError>()?;
     if let Some(fault) = error.tls_fault() {
@@ -57,6 +61,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             TlsFault::Untrusted => "If the certificate is from your own CA, name it with --ca-file.",
         });
     }
+
     match error {
         ClientError::Timeout(_) if is_held_back => Some(
             "Turn off the buffering of responses in the proxy: docs/reverse-proxy.md, or /docs/reverse-proxy of a node, has the settings.",

@@ -22,6 +22,7 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     logging::init(config.log_format(), config.log_level()).map_err(|error| log_error(error, &config))?;
     let data_dir = config.data_dir.clone();
     let server = Server { banner: Some(banner::print), ..Server::new(config)? };
+
     service.report("starting".to_owned());
     let report = move |event: ServerEvent<'_>| match event {
         ServerEvent::Serves(_) => service.ready(),
@@ -36,10 +37,12 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     };
 
     let new_runtime = || Runtime::new().context("can't start the threads of the server");
+    let runtime = new_runtime()?;
     // `fan_out` delivers messages to subscribers, on threads of its own.
-    let (runtime, fan_out) = (new_runtime()?, new_runtime()?);
+    let fan_out = new_runtime()?;
     let Signals { stop, reload } = signal::listen().context("can't listen for signals")?;
     let served = runtime.block_on(server.run(fan_out.handle().clone(), report, signal_or_hangup(stop), reload));
+
     // The server has waited for everything that matters. A DNS lookup may still be running for a long time.
     runtime.shutdown_background();
     fan_out.shutdown_background();

@@ -48,7 +48,7 @@ impl SystemdNotifier {
     }
 
     pub(super) fn stopping(&self) {
-        // Not essential.
+        // The node stops whether or not the service manager gets this message.
         let _ = self.send("STOPPING=1\nSTATUS=stopping");
     }
 

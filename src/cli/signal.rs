@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 /// Set by the launcher of the npm package. Ctrl-C reaches npm, the launcher and this process, and the first two pass it on.
 const FORWARDED_VARIABLE: &str = "SIGNALS_FORWARDED";
 
-/// For this long after a signal, further ones are taken for its forwarded copies.
+/// For this long after a signal, further signals count as forwarded copies of it, and are ignored.
 const FORWARDING: Duration = Duration::from_secs(1);
 
 pub(super) struct Signals<S> {
@@ -33,6 +33,7 @@ pub(super) fn listen() -> io::Result<Signals<impl Future<Output = ()>>> {
         let _context = runtime.enter();
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?)
     };
+
     let reload = Arc::new(Notify::new());
     let hung_up = Arc::clone(&reload);
     let mut next = async move || {
@@ -44,7 +45,8 @@ pub(super) fn listen() -> io::Result<Signals<impl Future<Output = ()>>> {
             }
         }
     };
-    let copies_for = env::var_os(FORWARDED_VARIABLE).map_or(Duration::ZERO, |_| FORWARDING);
+
+    let ignores_copies_for = env::var_os(FORWARDED_VARIABLE).map_or(Duration::ZERO, |_| FORWARDING);
     let (stop, stopped) = oneshot::channel();
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async move {
@@ -54,12 +56,13 @@ pub(super) fn listen() -> io::Result<Signals<impl Future<Output = ()>>> {
             let first = Instant::now();
             loop {
                 let kind = next().await;
-                if first.elapsed() >= copies_for {
+                if first.elapsed() >= ignores_copies_for {
                     process::exit(128 + kind.as_raw_value());
                 }
             }
         });
     })?;
+
     let stop = async {
         let _ = stopped.await;
     };

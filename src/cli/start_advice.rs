@@ -1,4 +1,4 @@
-//! The advice below an error that has stopped a start.
+//! The advice that is printed below the error when a node fails to start.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -11,19 +11,23 @@ use super::escape;
 pub(super) struct RawMode(Option<Termios>);
 
 impl RawMode {
-    /// Ctrl-C stays a signal.
+    /// Enters raw mode, in which Ctrl-C still sends a signal.
     pub(super) fn enter() -> Self {
         Self::without(LocalModes::ICANON | LocalModes::ECHO)
     }
 
-    /// Ctrl-C is an ordinary key.
+    /// Enters raw mode, in which Ctrl-C is an ordinary key.
     pub(super) fn enter_with_all_keys() -> Self {
         Self::without(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG)
     }
 
     fn without(modes: LocalModes) -> Self {
         let stdin = io::stdin();
-        let Some(before) = stdin.is_terminal().then(|| tcgetattr(&stdin).ok()).flatten() else { return Self(None) };
+        if !stdin.is_terminal() {
+            return Self(None);
+        }
+        let Ok(before) = tcgetattr(&stdin) else { return Self(None) };
+
         let mut now = before.clone();
         now.local_modes.remove(modes);
         // If this fails, keys need Enter and are echoed.
@@ -54,7 +58,7 @@ impl Screen {
         Ok(Self)
     }
 
-    /// Columns and rows.
+    /// The size of the terminal, in columns and rows.
     pub(super) fn size() -> (usize, usize) {
         let size = tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         size.map_or((80, 24), |size| (usize::from(size.ws_col), usize::from(size.ws_row)))
@@ -65,7 +69,8 @@ impl Screen {
         let mut text = "\x1b[H".to_owned();
         for (number, line) in lines.iter().enumerate() {
             text += if number == 0 { "" } else { "\r\n" };
-            // Lines have escape sequences of their own. A server's names and addresses can't have any: ESC is refused there.
+            // The escape sequences that style a line must stay. Names and addresses can't add any, because nodes reject
+            // ESC in them.
             text += &line.split('\x1b').map(escape::escaped).collect::<Vec<_>>().join("\x1b");
             text += "\x1b[0m\x1b[K";
         }

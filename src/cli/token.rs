@@ -50,6 +50,7 @@ pub(super) fn command() -> Command {
     };
     let ttl = |text: &str| config::duration(text).context("is not a duration with its unit, such as 15m or 1h");
     let data = |text: &str| anyhow::Ok(MemberData::new(JsonText::parse(text)?)?);
+
     command_group("token", "Create and verify tokens")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
         .subcommand(
@@ -112,6 +113,7 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
     let patterns = |name: &str| matches.get_many::<Pattern>(name).into_iter().flatten().cloned().collect();
     let key = signing_key(matches, environment)?;
     let now = Timestamp::now();
+
     let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
     let variable = environment.iter().find(|(name, _)| name == "REPL_TOKEN_LIFE_MAX");
     let max_lifetime = variable.and_then(|(_, value)| config::duration(text::unquoted(value.to_str()?)));
@@ -122,6 +124,7 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
         let why = ClaimError::TooLong { max: max_lifetime };
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
+
     let token_id = text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string()));
     let token = UnsignedToken {
         key_id: text("key-id"),
@@ -141,6 +144,7 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
         lift: matches.get_flag("lift"),
     };
     let signed = key.issue(&token)?;
+
     // These are only warnings, since a test may need an invalid token.
     let too_large = (signed.len() > TOKEN_BYTES_MAX).then_some(TokenError::TooLarge);
     if let Some(why) = too_large.or(token.check().err().map(TokenError::Claim)) {
@@ -154,6 +158,7 @@ fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<Si
     if let Some(key) = file("key-file") {
         return SigningKey::from_pem(&read_input(&key)?).with_context(|| format!("can't use {key}"));
     }
+
     let variable = environment.iter().find(|(name, value)| name == TOKEN_SECRET && !value.is_empty());
     let secret = match (file("secret-file"), variable.and_then(|(_, value)| value.to_str())) {
         (Some(file), _) => file,
@@ -162,12 +167,13 @@ fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<Si
             return Err(UsageError::new(format!("--key-file, --secret-file or {TOKEN_SECRET} is required")).into());
         }
     };
+
     let content = read_input(&secret)?;
-    if let Some(warning) =
-        config::placeholder_warning(&secret, &content).or_else(|| config::secret_warning(&secret, &content))
-    {
+    let warning = config::placeholder_warning(&secret, &content).or_else(|| config::secret_warning(&secret, &content));
+    if let Some(warning) = warning {
         report::notice("token", &format!("warning: {warning}"));
     }
+
     let key = match PublicText::refused(&content, Placeholders::Allowed) {
         Some(public) => Err(anyhow::Error::new(public)),
         None => SigningKey::from_secret(&content).map_err(Into::into),
@@ -182,12 +188,16 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
     for warning in config.secret_warnings() {
         report::notice("token", &format!("warning: {warning}"));
     }
-    let token =
-        matches.get_one::<String>("token").filter(|token| !token.is_empty()).cloned().map_or_else(read_token, Ok);
+
+    let token = match matches.get_one::<String>("token") {
+        Some(token) if !token.is_empty() => Ok(token.clone()),
+        _ => read_token(),
+    };
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let verifier = runtime.block_on(server::load_verifier(&config))?;
     let verifier = verifier
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
+
     match token.and_then(|token| Ok(verifier.credential(token.trim(), Timestamp::now())?)) {
         Ok(credential) => Ok(output::choose(matches, &document(&credential), || describe(&credential)).into()),
         Err(error) if output::is_json(matches) => Ok(output::failure("accepted", &[error])),
@@ -221,6 +231,7 @@ fn document(credential: &Credential) -> Value {
 fn describe(credential: &Credential) -> String {
     let Principal { bearer: identity, expires_at, rights, data } = &*credential.principal;
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
+
     let mut text = "accepted\n".to_owned();
     let mut line = |name: &str, value: Option<String>| {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -228,6 +239,7 @@ fn describe(credential: &Credential) -> String {
         }
     };
     let patterns = |patterns: &[Pattern]| Some(patterns.iter().map(Pattern::as_str).collect::<Vec<_>>().join(" "));
+
     line("subject", subject.clone());
     line("id", token_id.clone());
     line("issued", issued_at.map(|at| at.to_string()));

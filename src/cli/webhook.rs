@@ -1,4 +1,4 @@
-//! `repl webhook`: shows how the webhook is doing, and passes over a message that stops it.
+//! `repl webhook`: shows the webhook's status, and skips a message that blocks it.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ use crate::api::admin::{AnswerBody, SkipBody, StuckBody, WebhookBody};
 use crate::config::Config;
 use crate::domain::Cursor;
 
-/// For an election, and for the new leader to halve its batch down to the message.
+/// How long to wait until a skip is saved. It allows for an election, after which the new leader has to find the
+/// failing message again by halving its batch.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(30);
 const SKIP_POLL: Duration = Duration::from_millis(200);
 
@@ -47,16 +48,20 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     if name == "status" {
         return Ok(output::choose(matches, &response.text, || table(&status)).into());
     }
+
     let Some(stuck) = status.stuck else {
         bail!("nothing was skipped, because no single message fails: see `repl webhook status`");
     };
     let what = escape::escaped(&describe(&stuck));
-    let is_meant = matches.get_one::<String>("id").is_none_or(|id| id.trim() == stuck.id);
-    ensure!(is_meant, "nothing was skipped, because what fails is {what}");
+    let matches_id = matches.get_one::<String>("id").is_none_or(|id| id.trim() == stuck.id);
+    ensure!(matches_id, "nothing was skipped, because what fails is {what}");
+
     let before = skip(&admin, &stuck)?;
     ensure!(before.stuck.as_ref() == Some(&stuck), "nothing was skipped, because {what} no longer fails");
-    // The saved cursor may have a gap's id already, so it proves nothing for one.
-    let text = if stuck.topic.is_some() && before.saved.is_some() && see_through(&admin, &stuck, before) {
+
+    // The skip of a gap can't be confirmed, because the saved cursor may already have the gap's id.
+    let can_confirm = stuck.topic.is_some() && before.saved.is_some();
+    let text = if can_confirm && wait_until_skip_is_saved(&admin, &stuck, before) {
         format!("skipped {what}\n")
     } else {
         format!("the next request skips {what}; if the leader changes before one succeeds, skip it again\n")
@@ -64,24 +69,27 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     Ok(output::choose(matches, &json!(stuck), || text).into())
 }
 
-/// Returns the status from before.
+/// Asks the leader to skip a message or a gap. Returns the webhook's status from before the skip.
 fn skip(admin: &Admin, stuck: &StuckBody) -> Result<WebhookBody, AdminError> {
     admin.post("/webhook/skip", &json!(SkipBody { id: stuck.id.clone() }))?.read()
 }
 
-/// Only the leader knows of a skip until the cluster has saved a cursor past it, so this tells each new leader. Returns whether it
-/// is saved. `last`: the status from before the skip.
-fn see_through(admin: &Admin, stuck: &StuckBody, mut last: WebhookBody) -> bool {
-    let (began, position) = (Instant::now(), |id: &str| Cursor::parse(id).ok().map(|cursor| cursor.position));
+/// Waits until the cluster has saved a cursor past the skipped message, and returns whether it has. Until then only
+/// the leader knows of the skip, so the request is repeated to each new leader. `last` is the status before the skip.
+fn wait_until_skip_is_saved(admin: &Admin, stuck: &StuckBody, mut last: WebhookBody) -> bool {
+    let began = Instant::now();
+    let position = |id: &str| Cursor::parse(id).ok().map(|cursor| cursor.position);
+
     while began.elapsed() < SKIP_TIMEOUT {
         admin.pause(SKIP_POLL);
         let Ok(status) = admin.get("/webhook").and_then(|response| response.read::<WebhookBody>()) else {
             last.stuck = None;
             continue;
         };
+
         if status.stuck.as_ref() == Some(stuck) {
-            let is_told = (status.node, &status.stuck) == (last.node, &last.stuck);
-            if !is_told && skip(admin, stuck).is_err() {
+            let leader_knows_of_skip = (status.node, &status.stuck) == (last.node, &last.stuck);
+            if !leader_knows_of_skip && skip(admin, stuck).is_err() {
                 continue;
             }
         } else if status.saved.as_deref().and_then(position) >= position(&stuck.id) {

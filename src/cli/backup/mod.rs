@@ -74,10 +74,12 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     if name == "restore" {
         config.check_paths()?;
     }
+
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
     let done = |document: Value, text| output::choose(matches, &document, || text).into();
     let path = file.display();
+
     match name {
         "save" if file == Path::new("-") => {
             let out = io::stdout().lock();
@@ -146,6 +148,7 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
     let mut unfinished = OsString::from(file);
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
+
     let written = (|| {
         // As private as the data directory, since it contains the same messages.
         let out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
@@ -206,7 +209,7 @@ fn age_warning(is_recent: Option<bool>) -> Option<&'static str> {
     }
 }
 
-/// `entry` is the last applied Raft index.
+/// The JSON output for a backup. `entry` is the last applied Raft index.
 fn document(summary: &BackupSummary) -> Value {
     let BackupSummary { entry, position, time, topics, messages } = summary;
     json!({
@@ -230,6 +233,7 @@ fn saved_document(backup: &NewBackup, kept_warning: Option<&str>) -> Value {
 }
 
 fn describe(BackupSummary { entry, position, time, topics, messages }: &BackupSummary) -> String {
-    let (topics, messages) = (pluralize(*topics, "topic"), pluralize(*messages, "message"));
+    let topics = pluralize(*topics, "topic");
+    let messages = pluralize(*messages, "message");
     format!("{topics} with {messages}, up to position {position} (entry {entry}, {time})")
 }

@@ -8,11 +8,11 @@ use anyhow::{Context, bail};
 use super::BackupReport;
 use crate::server::{BackupOrigin, BackupSummary};
 
-/// What happens to a backup of a later state of the same cluster.
+/// What to do if the existing file is a backup of a later state of the same cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfNewer {
     Keep,
-    /// `--force-stale`.
+    /// Overwrite the file, as `--force-stale` asks.
     Replace,
 }
 
@@ -32,7 +32,7 @@ impl NewBackup {
         Ok(Some(format!("the existing file {reason}, so it is kept as {}", kept.display())))
     }
 
-    /// Fails if the file must not even be renamed.
+    /// Says why the existing file should be kept under another name, if it should. Fails if it must stay where it is.
     fn reason_to_keep(&self, file: &Path, if_newer: IfNewer) -> anyhow::Result<Option<&'static str>> {
         if !file.exists() {
             return Ok(None);
@@ -45,7 +45,7 @@ impl NewBackup {
             Err(_) => return Ok(Some("can't be read")),
         };
 
-        // Time comes first, since the file may be from another cluster.
+        // Times are compared first, since the file may be from another cluster, whose entry numbers are unrelated.
         let is_newer = (old.time, old.entry) > (new.time, new.entry);
         if is_newer && if_newer == IfNewer::Keep && self.report.is_recent == Some(false) {
             bail!("it is newer than this backup, so it is not replaced: choose another name, or use --force-stale");

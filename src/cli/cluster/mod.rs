@@ -75,6 +75,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let node = || matches.try_get_one::<u64>("node").ok().flatten().copied();
     let is_set = |name: &str| matches.try_get_one::<bool>(name).ok().flatten().is_some_and(|set| *set);
     let status = || admin.get("/cluster")?.read::<ClusterBody>();
+
     let (document, text) = match (name, node()) {
         ("add", _) => table::how_to_join(&status()?, ["ephemeral", "learner"].into_iter().find(|flag| is_set(flag))),
         ("verify", _) => {

@@ -25,7 +25,7 @@ fn rows(cluster: &ClusterBody) -> Vec<[String; HEADINGS.len()]> {
             role(node),
             state(node),
             cell(node.lag),
-            // Out of date if the node doesn't respond, in which case it has no lag.
+            // A node that doesn't respond has no lag. Its number of connections is then out of date, and is left out.
             cell(node.lag.and(Some(node.connections))),
             cell(Some(&node.version)),
             cell(Some(&node.client_url)),
@@ -49,12 +49,18 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 }
 
 fn summary(cluster: &ClusterBody) -> String {
-    let health = health::of(cluster);
-    let format = cluster.format.as_ref().filter(|format| format.is_outdated());
-    let about = [health::headline(cluster)].into_iter().chain(format.map(ToString::to_string));
-    let removal = "The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned();
-    let removal = cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down).then_some(removal);
-    about.chain(health::lines(&health)).chain(removal).map(|line| line + "\n").collect()
+    let mut lines = vec![health::headline(cluster)];
+    if let Some(format) = &cluster.format
+        && format.is_outdated()
+    {
+        lines.push(format.to_string());
+    }
+    lines.extend(health::lines(&health::of(cluster)));
+    if cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down) {
+        lines.push("The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned());
+    }
+
+    lines.join("\n") + "\n"
 }
 
 fn age(seconds: u64) -> String {
@@ -75,9 +81,10 @@ pub(super) fn verdict(
         let digest = node.digest.as_deref().unwrap_or("not compared: no response, or too far behind");
         let _ = writeln!(text, "node {}  {digest}", node.id);
     }
+
     if let Some(DifferenceBody { nodes: [one, other], topic, position }) = difference {
         let unless = "unless the search was cut short";
-        // In quotes.
+        // As a JSON value, the topic's name is printed in quotes.
         let location = match (topic.as_deref().map(Value::from), position) {
             (None, _) => format!("not in an existing topic, {unless}"),
             (Some(topic), None) => {
@@ -87,6 +94,7 @@ pub(super) fn verdict(
         };
         bail!("nodes {one} and {other} have different data at entry {entry}: they differ {location}\n{text}");
     }
+
     if *equal {
         return Ok(format!("all nodes have the same data at entry {entry}\n{text}"));
     }
@@ -104,6 +112,7 @@ pub(super) fn how_to_join(cluster: &ClusterBody, flag: Option<&str>) -> (Value, 
         (None, ..5) => "It will vote once it has caught up.",
         (None, _) => "It will be a learner until a voter is removed, since the cluster has the maximum of 5.",
     };
+
     let line = format!("repl --join {peer}{}", flag.map(|flag| format!(" --{flag}")).unwrap_or_default());
     let text = format!(
         "Start the node with an empty data directory and, if the others have one, the same --cluster-secret-file:\n\n  \

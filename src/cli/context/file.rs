@@ -32,7 +32,7 @@ pub(in crate::cli) struct Context {
     pub(in crate::cli) servers: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) token: Option<String>,
-    /// Read each time it is needed.
+    /// A file with the token. It is read each time the context is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) token_file: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,7 +60,8 @@ impl Contexts {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             text => text.with_context(|| format!("can't read the contexts in {}", path.display()))?,
         };
-        // Not the parser's full error, which shows the line: that may contain a token.
+
+        // The parser's full error is not shown, because it quotes the line, which may contain a token.
         let damaged = |error: &toml::de::Error| {
             let at = error.span().map_or(0, |span| span.start);
             let line = text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
@@ -72,6 +73,7 @@ impl Contexts {
             ))
         };
         let contexts: Self = toml::from_str(&text).map_err(|error| damaged(&error))?;
+
         let holds_tokens = contexts.contexts.values().any(|context| context.token.is_some());
         if holds_tokens && fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0) {
             // Happens if the file was written by hand.

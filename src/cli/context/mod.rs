@@ -69,9 +69,11 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let (command, matches) = matches.subcommand().context("a command is required")?;
     let name = matches.try_get_one::<String>("name").ok().flatten();
     let required = name.map(String::as_str).context("a context name is required");
+
     let text = match command {
         "add" => {
-            let (name, context) = (validate_name(required?)?, from_arguments(matches)?);
+            let name = validate_name(required?)?;
+            let context = from_arguments(matches)?;
             Contexts::change(&path, |contexts| add(contexts, name, context, matches.get_flag("replace")))?
         }
         "use" => Contexts::change(&path, |contexts| select(contexts, required?))?,
@@ -99,12 +101,14 @@ fn from_arguments(matches: &ArgMatches) -> anyhow::Result<Context> {
     for server in &servers {
         remote::server(server)?;
     }
+
     // Made absolute, since later commands may run in another directory.
     let file = |name: &str| -> anyhow::Result<Option<PathBuf>> {
         let Some(path) = matches.get_one::<PathBuf>(name) else { return Ok(None) };
         read_file(path)?;
         Ok(Some(std::path::absolute(path)?))
     };
+
     let mut token = None;
     if matches.get_flag("token-stdin") {
         token = Some(read_token()?).filter(|token| !token.is_empty());

@@ -26,7 +26,7 @@ use super::{hangup, signal};
 use crate::config::CONFIG;
 use crate::platform;
 
-/// Each node needs a digit key.
+/// Each node is killed and restarted with one of the keys 1 to 9.
 const NODES_MAX: u16 = 9;
 
 /// Distance between the ports of two nodes. Each uses two: one for clients, and the next one for other nodes.
@@ -107,12 +107,14 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
     if let Some(file) = matches.get_one::<String>(CONFIG.field) {
         options.extend([CONFIG.flag().into(), file.into()]);
     }
+
     let parent = platform::temp_dir_for_socket("repl-dev-123456/node1/admin.sock");
     let directory =
         tempfile::Builder::new().prefix("repl-dev-").tempdir_in(parent).context("can't create a directory")?;
     if matches.get_flag("mercure") {
         options.extend(hub::prepare(directory.path(), number("port")?)?);
     }
+
     let (events, received) = mpsc::channel();
     let mut cluster = Cluster {
         directory: directory.path().to_owned(),
@@ -124,6 +126,7 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
         wanted: number("nodes")?,
         events: events.clone(),
     };
+
     listen_for_stop(events.clone())?;
     let _raw = keys::listen(events);
     let done = cluster.run(&received);
@@ -168,6 +171,7 @@ impl Cluster {
             "data in {directory}/node1 and so on; keys: 1-9 kill or restart a node, a add a node, q stop and delete the data"
         ));
         self.start_next()?;
+
         let mut first_banner = None;
         while let Ok(event) = events.recv() {
             match event {
@@ -185,7 +189,7 @@ impl Cluster {
                         let url = ready.url();
                         print_line(&format!("node {node} is ready at {url}"));
                     }
-                    // Printed once, after the startup lines.
+                    // The first node's banner is printed once, when the last node is ready.
                     if node == self.wanted && !first_banner.is_empty() {
                         print_line(&format!("\n{}\n", std::mem::take(first_banner).trim_end()));
                     }
@@ -194,7 +198,7 @@ impl Cluster {
                 Event::Exited { node } => self.exited(node)?,
                 Event::Warning { node, text } => print_line(&format!("node {node}: {text}")),
                 Event::Health { node, text } => {
-                    // All nodes log much the same. The one that has run longest has seen the most.
+                    // All nodes log similar events, so only those of the node that has run longest are shown.
                     let oldest = self.nodes.iter().filter(|node| node.is_running()).min_by_key(|node| node.started);
                     if oldest.is_some_and(|oldest| oldest.number == node) {
                         print_line(&text);
@@ -213,15 +217,17 @@ impl Cluster {
         if number > self.wanted || self.nodes.iter().any(|node| node.is_running() && !node.was_ready) {
             return Ok(());
         }
+
         let port = |number: u16| self.port + (number - 1) * PORT_STEP;
         let directory = self.directory.join(format!("node{number}"));
         let mut node = Node::new(number, port(number), directory);
-        // Any of them could have been killed.
+        // The new node joins through one that is running, since the user may have killed the first.
         let running = self.nodes.iter().find(|node| node.is_running()).map_or(1, |node| node.number);
         let join = format!("127.0.0.1:{}", port(running) + 1);
         let role: Vec<OsString> =
             if number == 1 { vec!["--bootstrap".into()] } else { vec!["--join".into(), join.into()] };
         node.options = [role, self.options.clone()].concat();
+
         node.start(&self.program, &self.events)?;
         self.watch.add(node.socket());
         self.nodes.push(node);
@@ -229,7 +235,8 @@ impl Cluster {
     }
 
     fn toggle(&mut self, number: u16) -> anyhow::Result<()> {
-        let (program, events) = (self.program.clone(), self.events.clone());
+        let program = self.program.clone();
+        let events = self.events.clone();
         match self.node(number) {
             None => print_line(&format!("there is no node {number}")),
             Some(node) if node.is_running() => {

@@ -63,7 +63,9 @@ impl Node {
             .spawn()
             .with_context(|| format!("can't start node {}", self.number))?;
         let number = self.number;
-        let (out, log) = (process.stdout.take().context("piped")?, process.stderr.take().context("piped")?);
+        let out = process.stdout.take().context("piped")?;
+        let log = process.stderr.take().context("piped")?;
+
         let sender = events.clone();
         thread::spawn(move || {
             // A node prints nothing until it is ready, and then its banner in one write.
@@ -72,6 +74,7 @@ impl Node {
                     sender.send(Event::Ready { node: number, banner: String::from_utf8_lossy(banner).into_owned() });
             }
         });
+
         let sender = events.clone();
         thread::spawn(move || {
             for event in BufReader::new(log).lines().map_while(Result::ok).filter_map(|line| event(number, &line)) {
@@ -79,7 +82,9 @@ impl Node {
             }
             let _ = sender.send(Event::Exited { node: number });
         });
-        (self.process, self.started) = (Some(process), Instant::now());
+
+        self.process = Some(process);
+        self.started = Instant::now();
         Ok(())
     }
 
@@ -140,7 +145,11 @@ fn warning(line: &str) -> Option<String> {
     let Ok(LogLine { level, message, peer, error, .. }) = serde_json::from_str(line) else {
         return Some(line.to_owned());
     };
-    let message = message.filter(|_| matches!(level.as_str(), "WARN" | "ERROR"))?;
+    if !matches!(level.as_str(), "WARN" | "ERROR") {
+        return None;
+    }
+
+    let message = message?;
     let peer = peer.map(|peer| format!(" ({peer})")).unwrap_or_default();
     let error = error.map(|error| format!(": {error}")).unwrap_or_default();
     Some(format!("{message}{peer}{error}"))

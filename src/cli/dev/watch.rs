@@ -41,6 +41,7 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+
         let get = |socket: &PathBuf| Admin::new(socket.clone()).ok()?.get("/cluster").ok()?.read().ok();
         let Some(view) = first_response(&mut sockets, get).map(View::of) else { continue };
         for text in view.changes(&known) {
@@ -52,20 +53,20 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
     }
 }
 
-/// The first response. Its node is asked first from then on, since a node that was just restarted doesn't know the state of
-/// the cluster yet.
+/// Asks the nodes in turn, and returns the first response. The node that gave it is asked first from then on, since a
+/// node that was just restarted doesn't know the state of the cluster yet.
 fn first_response<A>(sockets: &mut [PathBuf], get: impl Fn(&PathBuf) -> Option<A>) -> Option<A> {
     let (at, response) = sockets.iter().enumerate().find_map(|(at, socket)| Some((at, get(socket)?)))?;
     sockets.swap(0, at);
     Some(response)
 }
 
-/// The state of the cluster, as far as it is reported.
+/// The parts of the cluster's state whose changes are reported.
 #[derive(Default)]
 struct View {
     leader: Option<u64>,
     term: u64,
-    /// By id: whether it votes, and its state.
+    /// For each node id, whether the node is a voter, and its state.
     nodes: BTreeMap<u64, (bool, Open<StateBody>)>,
 }
 
@@ -88,6 +89,7 @@ impl View {
                 changes.push(format!("node {id} is {state}"));
             }
         }
+
         match (self.leader, before.leader) {
             (Some(leader), was) if Some(leader) != was || self.term != before.term => {
                 changes.push(format!("node {leader} is the leader in term {}", self.term));
