@@ -13,16 +13,16 @@ use tokio::net::{UnixListener, UnixSocket};
 use crate::http;
 use crate::node::JoinLog;
 
-/// Connections that wait to be accepted.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 16;
 
-/// The file of the socket. Removed on drop.
+/// Removes the socket's file on drop.
 #[derive(Debug)]
 pub(super) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // A file that is left behind is recognised at the next start.
+        // If this fails, the next start removes the stale file.
         let _ = fs::remove_file(&self.0);
     }
 }
@@ -36,14 +36,17 @@ pub(super) fn listen(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
     let file = SocketFile(path.to_owned());
-    // No connection is possible before `listen`.
+
+    // Restrict the permissions before `listen`, while nobody can connect yet.
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     Ok((socket.listen(BACKLOG)?, file))
 }
 
-/// Opens the socket early if the node has to wait for its cluster, so that commands can say why. Closes it when dropped.
+/// Opens the admin socket early if the node has trouble joining its cluster, so that CLI commands can report the
+/// reason. Dropping the future closes the socket.
 pub(super) async fn explain_wait(path: PathBuf, log: JoinLog) -> Infallible {
     log.wait_for_problem().await;
+
     // If the socket can't be opened, the node reports that once it has started.
     if let Ok((listener, _file)) = listen(&path) {
         http::serve_admin_while_joining(listener, log).await;

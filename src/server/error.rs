@@ -76,7 +76,7 @@ pub enum RunError {
 }
 
 impl RunError {
-    /// What to do, if the data directory has stopped the node or its start.
+    /// Returns advice for the operator if the error was caused by the data directory.
     pub(crate) fn remedy(&self, data_dir: &Path) -> Option<Remedy> {
         match self {
             Self::DataDir(error) => Some(Remedy::of_data_dir(error, data_dir)),

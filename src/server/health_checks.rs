@@ -27,7 +27,7 @@ pub(super) struct HealthChecks {
     pub(super) outbox: Outbox,
     /// The node has neither authentication nor `--insecure`.
     pub(super) is_open_by_default: bool,
-    /// Its settings name a proxy, too.
+    /// The node is open by default, and `--trusted-proxy` shows that it is behind a proxy.
     pub(super) is_open_behind_proxy: bool,
 }
 
@@ -36,10 +36,14 @@ impl HealthChecks {
     pub(super) fn run(self, node: Node, limits: &Limits) -> impl Future<Output = ()> + use<> {
         let ClusterView { cluster, node: id, .. } = node.cluster();
         node.clone().monitor(limits.stream_connections_max() as u64, move || {
-            let mut refusing = self.metrics.recent_refusals();
-            let is_full = refusing.remove(&Limit::Connections).is_some();
-            let lasting = refusing.into_iter().filter(|(_, refusing)| refusing.is_lasting());
-            let lasting: Vec<_> = lasting.map(|(limit, refusing)| (limit.setting(), refusing.client)).collect();
+            let mut refusals = self.metrics.recent_refusals();
+            let is_at_connection_limit = refusals.remove(&Limit::Connections).is_some();
+            let exceeded_limits: Vec<_> = refusals
+                .into_iter()
+                .filter(|(_, refusing)| refusing.is_lasting())
+                .map(|(limit, refusing)| (limit.setting(), refusing.client))
+                .collect();
+
             let certificate = |setting, expires: Option<jiff::Timestamp>| {
                 let expires = Timestamp::from_millis(expires?.as_millisecond().try_into().unwrap_or_default());
                 Finding::certificate(id, setting, expires, Timestamp::now())
@@ -47,13 +51,14 @@ impl HealthChecks {
             let issuer_error = self.issuer_errors.iter().find_map(|error| error.borrow().clone());
             let auth_errors = self.forward_auth.as_deref().map(ForwardAuth::errors).unwrap_or_default();
             let is_open =
-                self.is_open_behind_proxy || self.is_open_by_default && self.metrics.was_forwarded_without_auth();
+                self.is_open_behind_proxy || (self.is_open_by_default && self.metrics.was_forwarded_without_auth());
+
             let findings = [
                 is_open.then(|| Finding::open_behind_proxy(id)),
                 certificate("--tls-cert", self.certificates.clients.as_ref().map(Acceptor::expires)),
                 certificate("--peer-tls-cert", self.certificates.peers.as_ref().map(MutualTls::expires)),
-                is_full.then(|| Finding::connection_limit(id)),
-                (!lasting.is_empty()).then(|| Finding::limit_reached(id, &lasting)),
+                is_at_connection_limit.then(|| Finding::connection_limit(id)),
+                (!exceeded_limits.is_empty()).then(|| Finding::limit_reached(id, &exceeded_limits)),
                 issuer_error.map(|error| Finding::issuer_unreachable(id, error)),
                 memory::near_limit().map(|memory| Finding::memory_low(id, memory.used, memory.limit)),
                 auth_errors.outage.map(|error| Finding::auth_unreachable(id, error)),

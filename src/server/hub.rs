@@ -16,11 +16,13 @@ type Verifier = (Arc<TokenVerifier>, Keys);
 /// The hub, and the verifiers for publishers and subscribers, whose keys the caller keeps reloading.
 type Loaded = (Arc<Hub>, [Verifier; 2]);
 
-/// `None` if the hub is off. If an issuer doesn't respond, it is asked again later.
+/// Builds the hub and loads its keys, or returns `None` if the hub is disabled. An unreachable issuer is not an error,
+/// since the key watcher retries.
 pub(super) async fn load(config: &Config) -> Result<Option<Loaded>, KeysError> {
     if !config.is_mercure_enabled() {
         return Ok(None);
     }
+
     let verifier = async |mut keys: Keys| -> Result<Verifier, KeysError> {
         keys.refresh().await;
         let token_rules = TokenPolicy { life_max: config.token_life_max, ..TokenPolicy::default() };
@@ -28,6 +30,7 @@ pub(super) async fn load(config: &Config) -> Result<Option<Loaded>, KeysError> {
     };
     let [publishers, subscribers] = keys(config)?;
     let (publishers, subscribers) = tokio::try_join!(verifier(publishers), verifier(subscribers))?;
+
     let urls = config.mercure_audience.iter().flat_map(AudienceUrl::all).filter_map(HubUrl::parse).collect();
     let retention = Retention {
         max_messages: config.mercure_history,
@@ -47,7 +50,7 @@ pub(super) async fn load(config: &Config) -> Result<Option<Loaded>, KeysError> {
     Ok(Some((Arc::new(hub), [publishers, subscribers])))
 }
 
-/// The keys of publishers and of subscribers, as far as they are in files.
+/// Reads the key files of publishers and of subscribers, in that order. Keys at a URL are not fetched yet.
 pub(super) fn keys(config: &Config) -> Result<[Keys; 2], KeysError> {
     let Config { mercure_publisher_key_file: publishers, mercure_subscriber_key_file: subscribers, .. } = config;
     let load = |inputs, setting, url| Keys::for_hub(inputs, setting, url, config.placeholders());

@@ -73,7 +73,7 @@ pub(super) struct Keys {
     file_contents: Vec<Vec<u8>>,
     file_keys: KeySet,
     url: Option<JwksUrl>,
-    /// The last response. Empty until there is one.
+    /// The last valid response from `url`, or empty if there has been none.
     url_content: Vec<u8>,
     url_keys: KeySet,
     /// Why the last fetch failed, if it did.
@@ -112,8 +112,10 @@ pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, 
     if !config.requires_auth() {
         return Ok(None);
     }
+
     let mut keys = Keys { url: config.token_jwks_url.clone(), ..Keys::from_files(key_files(config))? };
     keys.refresh().await;
+
     let token_rules = TokenPolicy {
         audience: config.token_audience.clone(),
         issuer: config.token_issuer.clone(),
@@ -130,8 +132,8 @@ pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, 
     Ok(Some((Arc::new(verifier.with_subject_claim(config.token_subject_claim.clone())), keys)))
 }
 
-/// Ends the streams of each key that the verifier loses.
-pub(super) async fn end_streams(verifier: Arc<TokenVerifier>, node: Node) {
+/// Whenever a key is removed from the verifier, ends the streams whose tokens were verified with that key.
+pub(super) async fn end_streams_of_removed_keys(verifier: Arc<TokenVerifier>, node: Node) {
     loop {
         verifier.key_removed().await;
         node.end_streams_of_removed_keys();
@@ -145,7 +147,7 @@ impl Keys {
         Ok(Self { files, file_contents, file_keys, ..Self::default() })
     }
 
-    /// Keys of the Mercure hub. Each file holds a secret or public keys.
+    /// Reads key files of the Mercure hub. Each file holds a secret or public keys.
     pub(super) fn for_hub(
         inputs: &[Input],
         setting: &'static str,
@@ -183,6 +185,7 @@ impl Keys {
         if content == self.url_content {
             return Ok(false);
         }
+
         self.url_keys = KeySet::parse(&content)?.public();
         self.url_content = content;
         Ok(true)
@@ -193,10 +196,13 @@ impl Keys {
         if contents == self.file_contents {
             return Ok(false);
         }
+
         self.file_keys = parse(&self.files, &contents)?;
-        let warnings =
-            self.files.iter().zip(&contents).filter_map(|(file, content)| secret_warning(&file.input, content));
-        warnings.for_each(|warning| warn!("{warning}"));
+        for (file, content) in self.files.iter().zip(&contents) {
+            if let Some(warning) = secret_warning(&file.input, content) {
+                warn!("{warning}");
+            }
+        }
         self.file_contents = contents;
         Ok(true)
     }
@@ -210,18 +216,21 @@ impl Keys {
         reload: Arc<Notify>,
         tasks: &Supervisor,
     ) {
-        // Done outside the task, so that it happens before the first request.
+        // Enable this before the task starts, so that it applies to the first request.
         if self.url.is_some() {
             verifier.enable_jwks_refresh();
         }
+
         tasks.spawn_restartable("key watcher", self, move |keys| {
             Box::pin(keys.reload_loop(Arc::clone(&verifier), interval, Arc::clone(&reload)))
         });
     }
 
     async fn reload_loop(&mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
-        let (mut fetched_at, mut logged) = (Instant::now(), None);
+        let mut fetched_at = Instant::now();
+        let mut last_error_text = None;
         let mut next_reload = pin!(reload.notified());
+
         loop {
             let unknown_key_seen = async {
                 sleep_until(fetched_at + FETCH_INTERVAL_MIN).await;
@@ -233,35 +242,49 @@ impl Keys {
                     () = unknown_key_seen => {}
                 }
             };
-            let triggered = timeout(interval, triggered).await.is_ok();
-            // Before the keys are read, so that a signal in the meantime is not lost.
+            let is_triggered = timeout(interval, triggered).await.is_ok();
+            // Listen for the next signal before reading the keys, so that a signal during the read is not lost.
             next_reload.set(reload.notified());
+
             let files = self.files.clone();
             let contents = task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
-            let read = contents.and_then(|contents| self.update_files(contents));
+            let files_changed = contents.and_then(|contents| self.update_files(contents));
+
             // After a failed fetch, retry on every iteration.
-            let is_due = triggered || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
-            let requested_keys = is_due.then(|| verifier.begin_fetch());
-            let fetched = if is_due { self.refresh().await } else { Some(false) };
-            if is_due {
+            let is_fetch_due =
+                is_triggered || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
+            let mut issuer_keys_changed = false;
+            let mut successful_fetch = None;
+            if is_fetch_due {
+                let requested_keys = verifier.begin_fetch();
+                if let Some(changed) = self.refresh().await {
+                    issuer_keys_changed = changed;
+                    successful_fetch = Some(requested_keys);
+                }
                 fetched_at = Instant::now();
             }
-            // Only if necessary, since the verifier then has to verify all tokens again.
-            let mut set = Ok(());
-            if matches!(read, Ok(true)) || fetched == Some(true) {
+
+            // Replace the keys only after a change, since the verifier then has to verify all tokens again.
+            let mut installed = Ok(());
+            if matches!(files_changed, Ok(true)) || issuer_keys_changed {
                 info!("token keys reloaded");
-                set = self.all().map(|keys| verifier.set_keys(keys));
+                installed = self.all().map(|keys| verifier.set_keys(keys));
             }
-            if let Some(requested_keys) = requested_keys.filter(|_| fetched.is_some() && set.is_ok()) {
+            if installed.is_ok()
+                && let Some(requested_keys) = successful_fetch
+            {
                 verifier.end_fetch(requested_keys, Timestamp::now());
             }
-            let error = read.err().or(set.err().map(KeysError::from));
-            // The same error is logged only once.
-            let text = error.as_ref().map(ToString::to_string);
-            if let Some(error) = error.filter(|_| text != logged) {
+
+            // An error that persists is logged only once.
+            let error = files_changed.err().or(installed.err().map(KeysError::from));
+            let error_text = error.as_ref().map(ToString::to_string);
+            if error_text != last_error_text
+                && let Some(error) = error
+            {
                 warn!(error = &error as &dyn Error, "can't reload token keys, keeping the old ones");
             }
-            logged = text;
+            last_error_text = error_text;
         }
     }
 }
@@ -286,15 +309,18 @@ fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
     files.iter().zip(contents).try_fold(KeySet::default(), |keys, (file, content)| {
         let KeyFile { input, setting, parse, placeholders } = file;
         let parsed = parse(content);
+
         let is_meant_as_secret = match &parsed {
             Ok(_) => KeySet::parse(content).is_err(),
             Err(error) => matches!(error, KeyError::NotSecret | KeyError::Short { .. }),
         };
         if is_meant_as_secret && let Some(public) = PublicText::refused(content, *placeholders) {
-            // `KeyError` is released, and has no variants for these.
+            // `KeyError` has no variant for a guessable secret, and adding one would break the public API.
             return Err(KeysError::Unreadable { path: input.name(), setting, source: public.into() });
         }
-        Ok(keys.and(parsed.map_err(|source| KeysError::File { path: input.name(), setting, source })?)?)
+
+        let parsed = parsed.map_err(|source| KeysError::File { path: input.name(), setting, source })?;
+        Ok(keys.and(parsed)?)
     })
 }
 

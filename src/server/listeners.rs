@@ -33,7 +33,7 @@ impl fmt::Display for Listener {
     }
 }
 
-/// The ports of a node, bound.
+/// The bound TCP listeners of a node.
 pub(super) struct Listeners {
     pub(super) clients: TcpListener,
     pub(super) peers: TcpListener,
@@ -48,11 +48,13 @@ impl Listeners {
     pub(super) fn bind(config: &Config) -> Result<Self, RunError> {
         let (clients, listen) = bind(config.listen, Listener::Clients)?;
         let (peers, peer_listen) = bind(config.peer_listen_address(), Listener::Peers)?;
+
         let monitors = config.metrics_listen.map(|address| bind(address, Listener::Monitors));
         let (monitors, metrics_listen) = monitors.transpose()?.unzip();
         if let Some(bound) = metrics_listen {
             info!("metrics are at http://{bound}/metrics, without a token");
         }
+
         Ok(Self { clients, peers, monitors, listen, peer_listen })
     }
 }

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use crate::platform;
 
-/// One version of the kernel's interface.
+/// One version of the kernel's cgroup interface.
 struct Interface {
-    /// Below `/sys/fs/cgroup`.
+    /// The mount point, relative to `/sys/fs/cgroup`.
     mount: &'static str,
-    /// Its name in `/proc/self/cgroup`.
+    /// The name of the memory controller in `/proc/self/cgroup`.
     controller: &'static str,
-    /// `None` without a limit.
+    /// Reads a group's memory use. Returns `None` if the group has no limit.
     measure: fn(&Group) -> Option<MemoryUse>,
 }
 
@@ -21,19 +21,19 @@ const INTERFACES: [Interface; 2] = [
     Interface { mount: "memory", controller: "memory", measure: Group::version_1 },
 ];
 
-/// Memory is reported from this percentage of the limit on.
+/// The health check warns once memory use reaches this percentage of the limit.
 const WARNING_PERCENT: u64 = 80;
 
-/// In bytes.
+/// The memory use and the limit of a control group, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemoryUse {
-    /// What counts against the limit and can't be given back, unlike the cache of files.
+    /// Memory that counts against the limit and that the kernel can't reclaim. This excludes the page cache.
     pub(super) used: u64,
     pub(super) limit: u64,
 }
 
-/// Of the groups that this process is in, the one with the least room, if it is near its limit.
-/// Limits may change while it runs.
+/// Returns the memory use of the process's control group, or of an ancestor, if it is near its limit. If several are,
+/// returns the one with the least free memory. Each call reads the limits again, since they can change at run time.
 pub(super) fn near_limit() -> Option<MemoryUse> {
     find(Path::new("/sys/fs/cgroup"), &platform::control_groups()?)
 }
@@ -42,7 +42,7 @@ fn find(root: &Path, memberships: &str) -> Option<MemoryUse> {
     let is_near = |memory: &MemoryUse| memory.used >= memory.limit / 100 * WARNING_PERCENT;
     INTERFACES.iter().find_map(|interface| {
         let own = Path::new(interface.group(memberships)?.trim_start_matches('/'));
-        // The limit may be that of a parent. In a container, the root is the container's group.
+        // A parent group may set the limit. In a container, the root is the container's group.
         let groups = own.ancestors().filter_map(|group| Group::read(root.join(interface.mount).join(group)));
         let near = groups.filter_map(|group| (interface.measure)(&group)).filter(is_near);
         near.min_by_key(|memory| memory.limit.saturating_sub(memory.used))
@@ -50,7 +50,7 @@ fn find(root: &Path, memberships: &str) -> Option<MemoryUse> {
 }
 
 impl Interface {
-    /// The path in a line `ID:CONTROLLERS:PATH`.
+    /// Finds the path of the process's group in `/proc/self/cgroup`, whose lines have the form `ID:CONTROLLERS:PATH`.
     fn group<'a>(&self, memberships: &'a str) -> Option<&'a str> {
         let mut lines = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         lines.find(|(controllers, _)| controllers.split(',').any(|name| name == self.controller)).map(|(_, path)| path)
@@ -72,25 +72,29 @@ impl Group {
         Some(Self { path, stat })
     }
 
-    /// At `memory.high` the kernel doesn't kill, but it slows the process down until it stands still.
+    /// Measures a cgroup v2 group. `memory.high` counts as a limit too, because the kernel throttles a process that
+    /// exceeds it, possibly to a standstill.
     fn version_2(&self) -> Option<MemoryUse> {
         let limit = ["memory.max", "memory.high"].into_iter().filter_map(|file| self.number(file)).min()?;
+
         let kernel = self.sum(&["kernel"]).saturating_sub(self.sum(&["slab_reclaimable"]));
         // Before Linux 5.18, `kernel` is missing, and only its main parts are listed.
         let parts = self.sum(&["kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]);
         Some(MemoryUse { used: self.sum(&["anon", "shmem", "sock"]) + kernel.max(parts), limit })
     }
 
-    /// This version doesn't count the buffers of sockets against the limit, nor say how much of its own the kernel can free.
+    /// Measures a cgroup v1 group. Version 1 doesn't count socket buffers against the limit, and doesn't report how
+    /// much kernel memory is reclaimable.
     fn version_1(&self) -> Option<MemoryUse> {
-        // It includes parents that a container can't see.
+        // The hierarchical limit includes the limits of parent groups that a container can't see.
         let inherited = self.stat.get("hierarchical_memory_limit").copied();
         let limit = self.number("memory.limit_in_bytes").into_iter().chain(inherited).min()?;
+
         let kernel = self.number("memory.kmem.usage_in_bytes").unwrap_or(0);
         Some(MemoryUse { used: self.sum(&["total_rss", "total_shmem"]) + kernel, limit })
     }
 
-    /// `None` if the file is missing, or says `max`.
+    /// Reads a file that holds one number. Returns `None` if the file is missing or contains `max`.
     fn number(&self, file: &str) -> Option<u64> {
         fs::read_to_string(self.path.join(file)).ok()?.trim().parse().ok()
     }

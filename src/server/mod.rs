@@ -53,8 +53,6 @@ use self::tls::Certificates;
 pub use crate::compat::server::*;
 use crate::config::{ClusterSecret, Config, ConfigError};
 use crate::http::{self, Api};
-use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
-// `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::node::remedy::Remedy;
 pub(crate) use crate::node::{BackupOrigin, RecoveredCluster, RecoveryDataLoss, RecoveryPlan, restore_stream};
 #[doc(inline)]
@@ -62,6 +60,7 @@ pub use crate::node::{
     BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
     restore_backup,
 };
+use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};
@@ -78,14 +77,15 @@ use crate::webhook::Secrets;
 pub struct Server {
     pub(crate) config: Config,
     pub(crate) secret: Option<ClusterSecret>,
-    /// Prints that the node serves, before the ready file says so: a script may wait for the one and then read the other.
+    /// Prints the startup banner. It runs before the ready file is written, because a script may wait for that file and
+    /// then read the output.
     pub(crate) banner: Option<fn(&StartupReport)>,
 }
 
 /// Why a node has stopped without an error.
 enum Stop {
     Requested,
-    /// Its data fills its disk, and this copy can replace it.
+    /// The node's data fills its disk, and can be replaced with the copy that a majority of the cluster holds.
     OutOfSpace(MajorityCopy),
 }
 
@@ -146,36 +146,47 @@ impl Server {
                 node.close_and_discard(copy).await?;
                 continue;
             }
-            let may_join_anew = node.close().await;
-            if !(may_join_anew && matches!(outcome, Err(RunError::Expelled(_)))) {
+
+            let may_rejoin = node.close().await;
+            let was_expelled = matches!(outcome, Err(RunError::Expelled(_)));
+            if !(was_expelled && may_rejoin) {
                 return outcome.map(drop);
             }
             info!("this ephemeral node was removed from its cluster, and joins anew");
         }
     }
 
-    /// Starts a node. Once it has stopped, returns it with the reason.
+    /// Starts a node and runs it until it stops. Returns the stopped node, and why it stopped.
     async fn run_node(
         &mut self,
         fan_out: &Handle,
         host: &Host,
         reload: &Arc<Notify>,
     ) -> Result<(Node, Result<Stop, RunError>), RunError> {
-        let (config, tasks) = (&self.config, Supervisor::default());
+        let config = &self.config;
+        let tasks = Supervisor::default();
+
         self.check_leader_files()?;
         self.remove_ready_file()?;
-        config.all_warnings().iter().for_each(|warning| warn!("{warning}"));
-        let (secret, data_dir, certificates) = (self.peer_secret()?, self.data_dir()?, Certificates::load(config)?);
+        for warning in config.all_warnings() {
+            warn!("{warning}");
+        }
+
+        let secret = self.peer_secret()?;
+        let data_dir = self.data_dir()?;
+        let certificates = Certificates::load(config)?;
         let Listeners { clients, peers, monitors, listen, peer_listen } = Listeners::bind(config)?;
         if !platform::IS_FOR_PRODUCTION && !config.temporary {
             warn!("this build is for development: in production, run repl on Linux");
         }
+
         let (parts, exporter) = Parts::start(config, &tasks, certificates, listen, reload).await?;
         let serving = parts.serve(clients, monitors, fan_out.clone());
 
         let is_learner = config.learner || config.ephemeral;
         let member = ClusterNode::new(config.peer_address(peer_listen), config.client_url(listen), is_learner);
         let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out.clone());
+
         // `node` is kept until the end: it locks the data directory, to which other tasks still write.
         let (stopped, exporting) =
             match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, host)).await {
@@ -196,20 +207,24 @@ impl Server {
         if let Some(exporting) = exporting {
             wait_for("the last traces to be sent", exporting.finish()).await;
         }
-        // This includes a panic while the node was starting or stopping.
+
+        // Check for a panic last, to include one that happened while the node was starting or stopping.
         if let Some(panic) = tasks.fatal_panic() {
             return Err(RunError::Fault(Some(Fault::Engine(panic.to_string()))));
         }
-        // A node that never started has reported its error instead.
+        // If the node never started, the caller reports the error instead.
         if stopped.is_ok() {
             info!("stopped");
         }
+
         // If the system has chosen the ports, the next start in this process keeps them.
-        (self.config.listen, self.config.peer_listen) = (listen, Some(peer_listen));
+        self.config.listen = listen;
+        self.config.peer_listen = Some(peer_listen);
         stopped
     }
 
-    /// Opens the admin socket, and keeps it while `running` lasts and the node then takes leave of its clients.
+    /// Serves the admin socket while `running` is pending. If `running` succeeds, moves clients to other nodes and
+    /// finishes pending writes, with the socket still open. Returns early if a restart would free a full disk.
     async fn serve(
         &self,
         node: &Node,
@@ -220,6 +235,7 @@ impl Server {
         let path = self.config.admin_socket_path();
         let (listener, _file) = admin::listen(&path).map_err(|source| RunError::Admin { path, source })?;
         tasks.spawn_graceful("admin socket", http::serve_admin(listener, api, tasks.stop.clone()));
+
         tokio::select! {
             ended = running => ended?,
             copy = node.wait_until_snapshot_would_free_disk() => {
@@ -227,6 +243,7 @@ impl Server {
                 return Ok(Stop::OutOfSpace(copy));
             }
         }
+
         wait_for("clients to move to other nodes", node.drain()).await;
         wait_for("writes in flight", node.finish_writes()).await;
         wait_for("the cluster to let this node leave", Box::pin(node.leave())).await;
@@ -259,8 +276,8 @@ impl Server {
     }
 }
 
-/// Starts the node, unless the host stops it first. Meanwhile it responds to nodes that look for a cluster, and to operators.
-/// Returns the node, and gives the listener back.
+/// Starts the node, unless the host stops it first. During startup, answers discovery requests from other nodes, and
+/// operators on the admin socket. Returns the node and the `peers` listener.
 async fn start_node(
     settings: NodeSettings,
     admin_socket: PathBuf,

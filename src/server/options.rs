@@ -23,9 +23,9 @@ pub(super) fn proxies(config: &Config) -> Proxies {
 
 pub(super) fn connection_limits(config: &Config) -> Limits {
     Limits {
-        connections_max: count(descriptors::connections(config.max_connections)),
-        connections_per_address_max: count(config.max_connections_per_address),
-        connection_rate_max: rate(config.max_connection_rate),
+        connections_max: saturating_usize(descriptors::connections(config.max_connections)),
+        connections_per_address_max: saturating_usize(config.max_connections_per_address),
+        connection_rate_max: saturating_u32(config.max_connection_rate),
         idle_timeout: config.idle_timeout,
         ..Limits::default()
     }
@@ -37,29 +37,31 @@ pub(super) fn http_options(
     listen: SocketAddr,
 ) -> Result<http::Options, RunError> {
     let origins = config.cors_origin.iter().map(|origin| Origin::parse(origin.as_str()));
-    let own = Origin::own(&config.client_url(listen));
+    let own_origin = Origin::own(&config.client_url(listen));
+
     let headers = config.auth_header.iter().map(HeaderName::as_str);
     let forward_auth = config.auth_url.as_ref().zip(auth.clone());
     let forward_auth = forward_auth
         .map(|(url, auth)| Arc::new(ForwardAuth::new(url.0.clone(), config.auth_site.clone(), headers, auth)));
+
     Ok(http::Options {
         loopback_only: listen.ip().to_canonical().is_loopback(),
-        cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,
+        cors_origins: origins.chain(own_origin.map(Ok)).collect::<Result<_, _>>()?,
         auth,
         forward_auth,
         // The caller adds the Mercure hub.
         hub: None,
-        message_bytes_max: count(config.message_bytes_max.bytes()),
+        message_bytes_max: saturating_usize(config.message_bytes_max.bytes()),
         publish_rates: config
             .max_publish_rate
-            .map(|max| RateLimiter::for_publishes(rate(max)))
+            .map(|max| RateLimiter::for_publishes(saturating_u32(max)))
             .unwrap_or_default()
-            .with_daily_quota(config.max_daily_bytes_per_user.map(Size::bytes).map(rate)),
-        // For creating topics and tickets.
-        creation_rates: RateLimiter::for_creations(rate(config.max_creation_rate))
-            .with_daily_quota(config.max_daily_topics_per_user.map(rate)),
+            .with_daily_quota(config.max_daily_bytes_per_user.map(Size::bytes).map(saturating_u32)),
+        // The rate limit for creating topics and tickets.
+        creation_rates: RateLimiter::for_creations(saturating_u32(config.max_creation_rate))
+            .with_daily_quota(config.max_daily_topics_per_user.map(saturating_u32)),
         // The limit on open streams per client.
-        stream_places: StreamLimit::new(count(config.max_streams_per_subject)),
+        stream_places: StreamLimit::new(saturating_usize(config.max_streams_per_subject)),
         replay_bytes_max: config.replay_bytes_max.bytes(),
         write_timeout: config.publish_timeout,
     })
@@ -78,7 +80,7 @@ pub(super) fn node_settings(
         data_dir,
         member,
         join: config.join.iter().map(seed).collect(),
-        expected: config.bootstrap_expect.map(count),
+        expected: config.bootstrap_expect.map(saturating_usize),
         admits_old_releases: config.bootstrap_compatible,
         is_temporary: config.temporary,
         is_ephemeral: config.ephemeral,
@@ -87,12 +89,12 @@ pub(super) fn node_settings(
         tls: parts.certificates.peers.clone(),
         timing: Timing {
             heartbeat: config.heartbeat,
-            // The effective timeout is `election_max` plus a random time between these two. They are far apart, so that
-            // two nodes rarely become candidates at the same time.
+            // The effective timeout is `election_max` plus a random time between `election_min` and `election_max`. The
+            // range is wide, so that two nodes rarely become candidates at the same time.
             election_min: config.election_timeout * 3 / 5,
             election_max: config.election_timeout * 8 / 5,
         },
-        // For idempotency keys.
+        // How long idempotency keys are remembered, and how many.
         key_window: DedupWindow {
             max_age_ms: u64::try_from(config.key_max_age.as_millis()).unwrap_or(u64::MAX),
             max_keys: config.key_max_count,
@@ -122,7 +124,7 @@ pub(super) fn node_settings(
         policies: config.policies.clone(),
         sender_patterns: config.sender.clone(),
         shared: shared_settings(config),
-        user_history_bytes: count(config.user_history_bytes.bytes()),
+        user_history_bytes: saturating_usize(config.user_history_bytes.bytes()),
         presence_grace: config.presence_grace,
         presence_recheck: config.presence_recheck,
         keep_alive: config.keep_alive,
@@ -136,7 +138,8 @@ pub(super) fn node_settings(
     }
 }
 
-/// The settings in which one node that differs goes unnoticed until it leads, or until a client finds it.
+/// Returns the settings that nodes compare with each other, by flag. Without this check, a node with a different value
+/// would go unnoticed until it becomes the leader or a client is affected.
 fn shared_settings(config: &Config) -> BTreeMap<String, String> {
     let sorted = |patterns: &[Pattern]| format!("{:?}", patterns.iter().map(Pattern::as_str).collect::<BTreeSet<_>>());
     let shared = [
@@ -158,11 +161,11 @@ fn seed(target: &JoinTarget) -> Seed {
     }
 }
 
-fn count(max: u64) -> usize {
+fn saturating_usize(max: u64) -> usize {
     usize::try_from(max).unwrap_or(usize::MAX)
 }
 
-fn rate(max: u64) -> u32 {
+fn saturating_u32(max: u64) -> u32 {
     u32::try_from(max).unwrap_or(u32::MAX)
 }
 
@@ -179,9 +182,9 @@ mod tests {
         assert_eq!((options.replay_bytes_max, options.write_timeout), (replay_bytes_max, write_timeout));
 
         let limits = Limits::default();
-        assert_eq!(limits.connections_max, count(config.max_connections));
+        assert_eq!(limits.connections_max, saturating_usize(config.max_connections));
         assert_eq!(limits.idle_timeout, config.idle_timeout);
-        assert_eq!(limits.connections_per_address_max, count(config.max_connections_per_address));
-        assert_eq!(limits.connection_rate_max, rate(config.max_connection_rate));
+        assert_eq!(limits.connections_per_address_max, saturating_usize(config.max_connections_per_address));
+        assert_eq!(limits.connection_rate_max, saturating_u32(config.max_connection_rate));
     }
 }

@@ -25,7 +25,7 @@ use crate::proxy;
 use crate::task::Supervisor;
 use crate::trace::{self, Kind, Record, Tracer};
 
-/// Maximum spans queued for export. A few megabytes.
+/// The maximum number of spans that wait for export. A full queue takes a few megabytes.
 const QUEUE_MAX: usize = 8 * 1024;
 
 /// Spans per request. Encoding them blocks a thread for one or two milliseconds.
@@ -34,10 +34,10 @@ const BATCH_MAX: usize = 512;
 /// Pause between two requests, in which spans accumulate.
 const EXPORT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The default of OpenTelemetry's exporters.
+/// The request timeout, which equals the default of OpenTelemetry's exporters.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longer responses are not from a collector.
+/// A longer response is ignored, since a collector wouldn't send one.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Timeout for flushing the remaining spans when the node stops.
@@ -63,17 +63,20 @@ pub(super) struct ExporterHandle {
 
 /// Creates the tracer, and the exporter if the settings name a collector.
 pub(super) fn prepare(config: &Config, registry: &mut Registry) -> Result<(Tracer, Option<Exporter>), reqwest::Error> {
-    let (exported, dropped) = (Counter::default(), Counter::default());
+    let exported = Counter::default();
+    let dropped = Counter::default();
     let registry = registry.sub_registry_with_prefix("trace");
     registry.register("spans_exported", "Spans accepted by the OpenTelemetry collector", exported.clone());
     let help = "Spans dropped because the OpenTelemetry collector was down, was too slow or rejected them";
     registry.register("spans_dropped", help, dropped.clone());
+
     let Some(collector) = &config.otlp_endpoint else { return Ok((Tracer::default(), None)) };
     let client = proxy::client()
         .redirect(reqwest::redirect::Policy::none())
         .timeout(RESPONSE_TIMEOUT)
         .user_agent(concat!("repl/", env!("CARGO_PKG_VERSION")))
         .build()?;
+
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
     let tracer = Tracer::new(config.trace_ratio, sender, dropped.clone());
     let exporter = Exporter { client, url: collector.traces(), queue, exported, dropped, failing: false };
@@ -88,6 +91,7 @@ impl Exporter {
         let export = tasks.restartable("trace exporter", self, move |exporter| {
             Box::pin(exporter.run(resource.clone(), finished.clone()))
         });
+
         // The exporter outlives the other tasks, to send their last spans.
         ExporterHandle { task: tokio::spawn(export), finish }
     }
@@ -113,12 +117,14 @@ impl Exporter {
     async fn export(&mut self, resource: &Value, spans: &[Record]) {
         let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
         let sent = self.client.post(&self.url).json(&request(resource, spans)).send().await;
+
         match sent.and_then(reqwest::Response::error_for_status) {
             Ok(response) => {
                 let PartialSuccess { rejected_spans, error_message } = PartialSuccess::read(response).await;
                 let refused = rejected_spans.min(count);
                 self.dropped.inc_by(refused);
                 self.exported.inc_by(count - refused);
+
                 // The message may also be a warning about spans that were accepted.
                 let failing = refused > 0 || !error_message.is_empty();
                 if failing && !self.failing {
@@ -179,12 +185,13 @@ impl PartialSuccess {
                 return Self::default();
             }
         }
+
         let response: ExportTraceServiceResponse = serde_json::from_slice(&body).unwrap_or_default();
         response.partial_success.unwrap_or_default()
     }
 }
 
-/// In JSON, 64-bit integers are sent as strings, and accepted in either form.
+/// Deserializes a 64-bit integer, which OTLP's JSON encoding allows as a string or as a number.
 fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let value = Value::deserialize(deserializer)?;
     let number = value.as_str().map_or_else(|| value.as_u64(), |text| text.parse().ok());
@@ -223,6 +230,7 @@ fn span(record: &Record) -> Value {
         };
         json!({"key": key, "value": value})
     });
+
     json!({
         "traceId": record.context.trace.to_string(),
         "spanId": record.context.span.to_string(),

@@ -7,10 +7,11 @@ use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::outbox::{Options, Outbox};
 
-/// Rows that wait for a slow receiver go on in between.
+/// How long the `outbox_held` finding lasts after rows last waited for the webhook. With a slow receiver, the outbox
+/// alternates between waiting and publishing, and the finding must not flap.
 const HELD_REPORTED_FOR: Duration = Duration::from_secs(2);
 
-/// `None` if the outbox is off.
+/// Returns the options of the outbox, or `None` if it is disabled.
 pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
         url: config.outbox_url_file.clone()?,

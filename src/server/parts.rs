@@ -1,4 +1,5 @@
-//! The parts of a server around its node. They exist before it does, and are connected to it once it has started.
+//! The components of a server other than its node. They are created first, and connected to the node once it has
+//! started.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub(super) struct Parts<'a> {
     /// The bound address for clients.
     listen: SocketAddr,
     pub(super) certificates: Certificates,
-    /// For the tokens of the API, and for those of the Mercure hub.
+    /// The token verifiers of the API and of the Mercure hub.
     verifiers: Vec<Arc<TokenVerifier>>,
     options: http::Options,
     limits: http::Limits,
@@ -45,8 +46,8 @@ pub(super) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Creates the parts, which from then on reload their keys and certificates. The exporter of traces outlives them, and is
-    /// the caller's to start.
+    /// Creates the parts, and starts the tasks that reload keys and certificates. The trace exporter outlives the
+    /// parts, so it is returned separately for the caller to start.
     pub(super) async fn start(
         config: &'a Config,
         tasks: &'a Supervisor,
@@ -63,11 +64,13 @@ impl<'a> Parts<'a> {
         let mut registry = Registry::with_prefix("repl");
         let help = "Lines of logging output that were dropped because they could not be written";
         registry.register("logging_lines_lost", help, logging::lines_lost());
-        let (metrics, peer_metrics) = (Metrics::register(&mut registry), peer::Metrics::register(&mut registry));
+        let metrics = Metrics::register(&mut registry);
+        let peer_metrics = peer::Metrics::register(&mut registry);
         let (tracer, exporter) = otlp::prepare(config, &mut registry).map_err(RunError::Traces)?;
         registry.register_collector(Box::new(CertificateCollector(certificates.clone())));
         registry.register_collector(Box::new(TokenCollector(auth)));
         registry.register_collector(Box::new(OutboxCollector(outbox.clone())));
+
         let health_checks = HealthChecks {
             metrics: metrics.clone(),
             certificates: certificates.clone(),
@@ -88,6 +91,7 @@ impl<'a> Parts<'a> {
         for (verifier, keys) in keys {
             keys.watch(verifier, interval, Arc::clone(reload), tasks);
         }
+
         let gate = StartupGate::for_node(&options, config.ephemeral);
         let outbox = outbox::options(config).map(|options| (outbox, options));
         let webhook = webhook::options(config);
@@ -111,28 +115,33 @@ impl<'a> Parts<'a> {
         Ok((parts, exporter))
     }
 
-    /// Responds to clients and monitors: until [`Self::connect`], that the node is starting. The task ends after the stop, with
-    /// the last request in flight.
+    /// Starts serving the client and monitoring ports. Until [`Self::connect`] is called, they respond that the node is
+    /// starting. During shutdown, the returned task ends once the last client request has completed.
     pub(super) fn serve(&self, clients: TcpListener, monitors: Option<TcpListener>, fan_out: Handle) -> JoinHandle<()> {
         let stop = &self.tasks.stop;
         let limits = self.limits;
         descriptors::preallocate(&clients, limits.connections_max);
+
         if let Some(monitors) = monitors {
             self.tasks
                 .spawn_graceful("monitoring port", http::serve_monitoring(monitors, self.gate.clone(), stop.clone()));
         }
-        let (proxies, tls) = (options::proxies(self.config), self.certificates.clients.clone());
+
+        let proxies = options::proxies(self.config);
+        let tls = self.certificates.clients.clone();
         let port = ClientPort { gate: self.gate.clone(), metrics: self.metrics.clone() };
         let serving = http::serve_behind_proxies(proxies, clients, tls, port, limits, stop.clone(), fan_out);
         tokio::spawn(self.tasks.essential("client port", Box::pin(serving)))
     }
 
-    /// Starts all that needs the node, and passes the calls of other nodes and the requests of clients to it.
+    /// Starts the tasks that need a running node, and begins to route peer calls and client requests to it.
     pub(super) fn connect(self, node: &Node, peers: TcpListener) -> Api {
         let Self { config, tasks, options, mut registry, metrics, .. } = self;
         registry.register_collector(Box::new(WebhookCollector(node.clone())));
         registry.register_collector(Box::new(NodeCollector(node.clone())));
         tasks.spawn("health monitor", self.health_checks.run(node.clone(), &self.limits));
+
+        // The webhook reports its read progress on this channel, so that the outbox can wait for it.
         let reading = watch::Sender::default();
         if let Some((outbox, options)) = self.outbox {
             let reading = reading.subscribe();
@@ -145,8 +154,9 @@ impl<'a> Parts<'a> {
                 Box::pin(crate::webhook::run(node, options, reading))
             });
         }
+
         for verifier in self.verifiers {
-            tasks.spawn("removed keys", keys::end_streams(verifier, node.clone()));
+            tasks.spawn("removed keys", keys::end_streams_of_removed_keys(verifier, node.clone()));
         }
         tasks.spawn_graceful("peer port", peer::serve(peers, node.clone(), node.endpoint().clone(), self.peer_metrics));
         if let Some(hub) = &options.hub {
@@ -154,6 +164,7 @@ impl<'a> Parts<'a> {
             // Configures the internal topic that stores all Mercure updates.
             tasks.spawn("hub setup", node.clone().configure_hub(hub.storage_settings));
         }
+
         let api = Api::new(App { node: node.clone(), options, metrics, registry, stop: tasks.stop.clone() });
         self.gate.open(api.clone());
         api

@@ -29,6 +29,7 @@ impl Collector for NodeCollector {
         let Self(node) = self;
         let metrics = node.counts();
         let mut out = Scrape(&mut encoder);
+
         raft(&metrics, &mut out)?;
         limits(node, &mut out)?;
         clock(&metrics, &mut out)?;
@@ -39,11 +40,14 @@ impl Collector for NodeCollector {
         storage(node, &view, &mut out)?;
         broker(&metrics, &mut out)?;
         streams(&metrics, &mut out)?;
+
         let help = "1 while this node sheds load: new clients wait for over 0.5 s, or have been told to retry later";
         out.gauge("overloaded", help, u64::from(node.overload().is_overloaded()))?;
+
         let lost = node.consensus().replica().read(Machine::lost_presence_changes);
         let help = "Joins and leaves not recorded because the presenceLog topic was missing or had ended";
         out.counter("presence_log_lost", help, None, lost)?;
+
         let dropped = node.endpoint().given_up.load(Ordering::Relaxed);
         let help =
             "Connections from other nodes closed because the other node was silent, stalled or sent invalid data";
@@ -81,10 +85,12 @@ impl Collector for OutboxCollector {
         let Status { published, refused, errors, leading } = self.0.status();
         let lag = leading.as_ref().map_or(0, |leading| leading.caught_up.elapsed().as_secs());
         let refused_rows = leading.and_then(|leading| leading.refused_rows).map_or(0, |rows| rows.count);
+
         let mut out = Scrape(&mut encoder);
         out.counter("outbox_published", "Rows of the outbox that were published and deleted", None, published)?;
         out.counter("outbox_refused", "Outbox rows that the broker rejected and marked as refused", None, refused)?;
         out.counter("outbox_errors", "Failed attempts to read or publish the outbox", None, errors)?;
+
         let help = "Rejected rows still in the outbox table, counted up to 10,000; 0 except on the leader";
         out.gauge("outbox_refused_rows", help, refused_rows)?;
         let help = "Time since the leader last caught up with the outbox table; 0 on other nodes";
@@ -97,7 +103,9 @@ pub(super) struct WebhookCollector(pub(super) Node);
 
 impl Collector for WebhookCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (status, mut out) = (self.0.webhook().status(), Scrape(&mut encoder));
+        let status = self.0.webhook().status();
+        let mut out = Scrape(&mut encoder);
+
         out.counter(
             "webhook_delivered",
             "Messages that the webhook's receiver has acknowledged",
@@ -132,9 +140,11 @@ fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("raft_last_log_index", "Index of the last log entry", status.last.unwrap_or(0))?;
     out.gauge("raft_purged_index", "Index of the last entry deleted from the log", status.purged.unwrap_or(0))?;
     out.gauge("raft_committed_index", "Index of the last entry known to be committed", status.committed.unwrap_or(0))?;
+
     let help = "Time from a write's arrival at the leader until the leader has committed and applied it";
     out.durations("commit_duration", help, &metrics.commits)?;
     out.counter("messages_evicted", "Messages deleted by retention limits", None, metrics.evicted)?;
+
     let help = "Position, in the cluster's total order, of the last message that this node has applied";
     out.gauge("position", help, metrics.position.get())?;
     out.gauge("topics", "Topics in the cluster", u64::try_from(metrics.topics).unwrap_or(u64::MAX))?;
@@ -144,7 +154,7 @@ fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 
 fn limits(node: &Node, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let (usage, limits) = node.consensus().replica().read(|machine| (machine.limit_usage(), machine.limits()));
-    let [usage, limits] = [usage, limits].map(|all| all.by_name().map(|(kind, count)| (kind.to_owned(), count)));
+    let [usage, limits] = [usage, limits].map(|counts| counts.by_name().map(|(kind, count)| (kind.to_owned(), count)));
     out.gauges(
         "state_items",
         "Presence members, tickets, revocations and Mercure subscriptions in the cluster",
@@ -166,7 +176,8 @@ fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Res
     let up = voters.iter().filter(|is_reachable| **is_reachable).count();
     out.gauge("voters", "Nodes that vote in leader elections", voters.len() as u64)?;
     out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
-    // The absence of an ephemeral node must raise no alert.
+
+    // Leave out unreachable ephemeral nodes, whose absence must not trigger an alert.
     let others = view.nodes.iter().filter(|node| node.id != view.node);
     let others = others.filter(|node| node.state.is_reachable() || !own.is_ephemeral(node.id));
     let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.is_reachable()))).collect();
@@ -184,6 +195,7 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("writable", help, u64::from(health.writable))?;
     let help = "How many more voters can fail without stopping writes";
     out.gauge("failure_tolerance", help, health.failure_tolerance as u64)?;
+
     let help = "1 for each problem that the health check detects, by code and affected node";
     let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
     for finding in &health.findings {
@@ -204,13 +216,16 @@ fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 }
 
 fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let (replica, disk) = (node.consensus().replica(), node.disk_capacity().disk_of(view.node).unwrap_or_default());
+    let replica = node.consensus().replica();
+    let disk = node.disk_capacity().disk_of(view.node).unwrap_or_default();
+
     out.gauge("retained_bytes", "Size of the retained messages of all topics", replica.read(Machine::retained_bytes))?;
     out.gauge(
         "store_disk_bytes",
         "Size of the stored messages, idempotency keys and topics on disk",
         replica.store().segments_bytes(),
     )?;
+
     let dead = replica.store().dead_bytes();
     out.gauge(
         "store_dead_bytes",
@@ -219,6 +234,7 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
     )?;
     let help = "Size of the damaged files that were quarantined, and are still on disk";
     out.gauge("store_set_aside_bytes", help, node.set_aside_bytes().unwrap_or(0))?;
+
     out.gauge("disk_free_bytes", "Free space on the disk of the data directory", disk.free)?;
     out.gauge("disk_size_bytes", "Size of the disk of the data directory", disk.size)
 }
@@ -228,11 +244,13 @@ fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("subscriptions", "Open subscriptions on this node", broker.subscriptions)?;
     let help = "Size of the events buffered in memory for subscriptions that have not read them yet";
     out.gauge("fanout_kept_bytes", help, broker.kept_bytes)?;
+
     out.counter("fanout_batches", "Batches of events prepared for delivery to subscribers", None, broker.batches)?;
     let help = "Events prepared for delivery; an event shared by many subscribers counts once";
     out.counter("fanout_frames", help, None, broker.frames)?;
     let help = "Event batches flushed by a timeout or size limit while the previous batch was still being sent";
     out.counter("fanout_rounds_cut", help, None, broker.rounds_cut)?;
+
     out.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
     out.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;
     let help = "Times a subscription fell behind the in-memory buffer and had to read stored messages";
@@ -244,6 +262,7 @@ fn streams(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
     let help = "Streams that resumed from a cursor and caught up, by result: gap (lost messages) or whole (lost none)";
     out.counters("stream_resumes", help, "result", &results)?;
+
     out.gauge("slow_subscribers", "Streams that are catching up because their clients read too slowly", streams.slow)?;
     let help = "Time from a message's arrival at the leader until it is written to a subscriber's connection";
     out.durations("publish_to_deliver", help, &metrics.deliveries)
@@ -282,6 +301,7 @@ impl Scrape<'_, '_> {
         Ok(())
     }
 
+    /// Encodes a histogram, merging its buckets into the coarser ones of [`BOUNDS_MICROS`].
     fn durations(&mut self, name: &str, help: &str, durations: &DurationHistogram) -> fmt::Result {
         let counts = durations.counts();
         let mut lower = 0;
@@ -293,6 +313,7 @@ impl Scrape<'_, '_> {
         }
         let beyond = counts.iter().filter(|(end, _)| *end > lower);
         buckets.push((f64::INFINITY, beyond.map(|(_, count)| count).sum()));
+
         let count = buckets.iter().map(|(_, count)| count).sum();
         let mut encoder = self.0.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Histogram)?;
         encoder.encode_histogram::<NoLabelSet>(durations.total().as_secs_f64(), count, &buckets, None)

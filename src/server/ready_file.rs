@@ -11,6 +11,7 @@ use super::StartupReport;
 pub(super) fn write(path: &Path, report: &StartupReport) -> io::Result<()> {
     let mut json = serde_json::to_vec_pretty(report)?;
     json.push(b'\n');
+
     let mut temporary = OsString::from(path);
     temporary.push(".new");
     fs::write(&temporary, json)?;
@@ -20,7 +21,7 @@ pub(super) fn write(path: &Path, report: &StartupReport) -> io::Result<()> {
 /// Removes the file of an earlier start.
 ///
 /// # Errors
-/// It can't be removed, or is not a regular file: removing /dev/null would break it for everybody.
+/// The file can't be removed, or is not a regular file. The second check protects paths such as /dev/null.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
         Ok(found) if found.is_file() => fs::remove_file(path),

@@ -28,7 +28,9 @@ pub(super) struct Reporter<'a> {
 impl Reporter<'_> {
     /// Reports until a stop is requested, or the node fails.
     pub(super) async fn run(self, node: &Node, host: &Host, stopping: &CancellationToken) -> Result<(), RunError> {
-        let (mut status, mut reported_ready) = (interval(STATUS_INTERVAL), false);
+        let mut status = interval(STATUS_INTERVAL);
+        let mut reported_ready = false;
+
         loop {
             let reported = tokio::select! {
                 is_ready = node.wait_until_serving(), if !reported_ready => {
@@ -45,13 +47,17 @@ impl Reporter<'_> {
             };
             reported.map_err(RunError::Tell)?;
         }
+
         host.report(OwnedEvent::Stops).await.map_err(RunError::Tell)
     }
 
-    /// The report comes last: whoever gets it may read the ready file at once.
+    /// Prints the banner, writes the ready file and notifies the host. The host comes last, since it may read the ready
+    /// file as soon as it is notified.
     async fn report_ready(&self, node: &Node, host: &Host) -> io::Result<()> {
         let startup = self.startup_report(node);
-        self.banner.inspect(|print| print(&startup));
+        if let Some(print_banner) = self.banner {
+            print_banner(&startup);
+        }
         if let Some(path) = &self.config.ready_file {
             ready_file::write(path, &startup)?;
         }
@@ -81,6 +87,7 @@ fn status_line(node: &Node) -> String {
     if node.is_loading() {
         return format!("node {}, not ready: it loads a snapshot", node.consensus().node());
     }
+
     let ClusterView { node: id, nodes, .. } = node.cluster();
     let role = nodes.iter().find(|view| view.id == id).map_or("not yet a member", |view| match view.role {
         Role::Leader => "leader",

@@ -23,12 +23,13 @@ pub(super) async fn stop_tasks(tasks: &Supervisor) {
     }
 }
 
-/// Waits for a step of the shutdown, and logs `what` it is if that takes a while.
-pub(super) async fn wait_for<T>(what: &str, end: impl Future<Output = T>) -> T {
-    let mut end = pin!(end);
-    if let Ok(ended) = timeout(SLOW_STOP_LOG_AFTER, &mut end).await {
-        return ended;
+/// Waits for a step of the shutdown. If the step is slow, logs its `description`.
+pub(super) async fn wait_for<T>(description: &str, step: impl Future<Output = T>) -> T {
+    let mut step = pin!(step);
+    if let Ok(output) = timeout(SLOW_STOP_LOG_AFTER, &mut step).await {
+        return output;
     }
-    info!("stopping: waiting for {what}");
-    end.await
+
+    info!("stopping: waiting for {description}");
+    step.await
 }

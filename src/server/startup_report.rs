@@ -34,7 +34,7 @@ pub struct StartupReport {
     pub peer_listen: SocketAddr,
     /// The `host:port` advertised to other nodes, which they can `--join`.
     pub peer: String,
-    /// An absolute path.
+    /// The absolute path of the data directory.
     pub data_dir: PathBuf,
     pub serves_tls: bool,
     /// Whether clients must authenticate.

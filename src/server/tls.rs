@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::task;
 use crate::tls::{Acceptor, MutualTls};
 
-/// The certificates that a node presents, as far as it has any.
+/// The TLS certificates of the client port and the peer port. A port without TLS has none.
 #[derive(Clone, Debug)]
 pub(super) struct Certificates {
     pub(super) clients: Option<Acceptor>,
@@ -29,11 +29,14 @@ impl Certificates {
         let mut next = pin!(trigger.notified());
         loop {
             let _ = timeout(interval, next.as_mut()).await;
-            // Registered before the files are read: a notification in the meantime may be about a file that was already read.
+
+            // Listen for the next signal before reading the files: a signal during the reload may concern a file that
+            // was already read.
             next.set(trigger.notified());
             next.as_mut().enable();
+
             let certificates = self.clone();
-            // Awaited, so that only one runs at a time.
+            // Wait for the reload, so that two reloads never overlap.
             task::spawn_blocking(move || certificates.reload()).await.expect("reloading never panics");
         }
     }
@@ -56,6 +59,7 @@ fn for_peers(config: &Config) -> Result<Option<MutualTls>, RunError> {
     let (Some(certificate), Some(key), Some(authority)) = (peer_tls_cert, peer_tls_key, peer_tls_ca) else {
         return Ok(None);
     };
+
     let host = config.peer_host(config.peer_listen_address());
     let mutual_tls = MutualTls::read(certificate.clone(), key.clone(), authority.clone(), host);
     let setting = "--peer-tls-cert, --peer-tls-key, --peer-tls-ca";

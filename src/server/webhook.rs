@@ -8,13 +8,13 @@ use crate::health::Finding;
 use crate::node::{Node, StuckDelivery};
 use crate::webhook::Options;
 
-/// A webhook that is further behind is reported, even if its requests succeed.
+/// The health check reports a webhook that lags by more than this, even if its requests succeed.
 const LAG_MAX: Duration = Duration::from_secs(60);
 
-/// For how long lost messages are reported.
+/// How long the health check reports that the webhook has lost messages.
 const LOSS_REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// `None` if the webhook is off.
+/// Returns the options of the webhook, or `None` if it is disabled.
 pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
         url: config.webhook_url.as_ref()?.0.clone(),
@@ -26,8 +26,10 @@ pub(super) fn options(config: &Config) -> Option<Options> {
 }
 
 pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
-    let (id, status) = (node.cluster().node, node.webhook().status());
+    let id = node.cluster().node;
+    let status = node.webhook().status();
     let lag = status.lag();
+
     let failing = match (status.failure, status.stuck) {
         (Some(failure), Some(StuckDelivery { position, topic })) => {
             let stuck = Cursor { epoch: node.epoch(), position };
@@ -40,8 +42,10 @@ pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
                 status.receiver_accepts_other_messages,
             ))
         }
-        (failure, _) => (failure.is_some() || lag > LAG_MAX).then(|| Finding::webhook_failing(id, lag, failure)),
+        (None, _) if lag <= LAG_MAX => None,
+        (failure, _) => Some(Finding::webhook_failing(id, lag, failure)),
     };
+
     let loss = status.loss.filter(|loss| Timestamp::now().since(loss.at) < LOSS_REPORTED_FOR);
     failing.into_iter().chain(loss.map(|loss| Finding::webhook_messages_lost(id, loss.at, loss.cause)))
 }
