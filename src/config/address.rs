@@ -51,9 +51,13 @@ impl ParseValue for PeerAddress {
             (text, "")
         } else {
             let in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            let halves = text.split_at(text.find(':').unwrap_or(text.len()));
-            Some(halves).filter(|(host, _)| !host.is_empty() && host.bytes().all(in_name))?
+            let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
+            if host.is_empty() || !host.bytes().all(in_name) {
+                return None;
+            }
+            (host, port)
         };
+
         let port = match port {
             "" => None,
             port => Some(port.strip_prefix(':')?.parse().ok().filter(|port| *port != 0)?),
@@ -72,7 +76,7 @@ pub enum JoinTarget {
 }
 
 impl JoinTarget {
-    /// Whether it is this machine.
+    /// Whether the target is an address of this machine.
     #[must_use]
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Peer(peer) if peer.is_local())
@@ -95,15 +99,17 @@ impl ParseValue for JoinTarget {
 
     fn parse(text: &str) -> Option<Self> {
         let Some(name) = text.strip_prefix("srv:") else { return PeerAddress::parse(text).map(Self::Peer) };
-        // RFC 2782: service and protocol each begin with an underscore.
+
         let labels: Vec<&str> = name.trim_end_matches('.').split('.').collect();
         let is_label = |label: &&str| {
             let in_label = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             (1..=63).contains(&label.len()) && label.bytes().all(in_label)
         };
+
+        // RFC 2782: service and protocol each begin with an underscore.
         let is_service = matches!(labels.as_slice(), [service, protocol, _, ..]
             if service.starts_with('_') && protocol.starts_with('_'));
-        (is_service && labels.iter().all(is_label)).then(|| Self::Service(name.to_owned()))
+        if is_service && labels.iter().all(is_label) { Some(Self::Service(name.to_owned())) } else { None }
     }
 }
 
@@ -116,7 +122,7 @@ pub enum Advertised {
 }
 
 impl Advertised {
-    /// The URL. A host gets `scheme`, and `port` if it has none.
+    /// Returns the advertised URL. A bare host is completed with `scheme`, and with `port` if it has no port.
     #[must_use]
     pub fn url(&self, scheme: &str, port: u16) -> String {
         match self {
@@ -223,7 +229,8 @@ impl ParseValue for WebhookUrl {
     }
 }
 
-/// The name of a request header that can be forwarded: none that describes the connection or the body.
+/// The name of a request header that can be forwarded. Headers that control the connection or the body's framing are
+/// excluded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct HeaderName(String);
 
@@ -244,11 +251,12 @@ impl ParseValue for HeaderName {
         let is_name =
             !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         let framing = ["connection", "content-length", "expect", "host", "te", "transfer-encoding", "upgrade"];
-        (is_name && !framing.contains(&name.as_str())).then_some(Self(name))
+        if is_name && !framing.contains(&name.as_str()) { Some(Self(name)) } else { None }
     }
 }
 
-/// The public URLs of the Mercure hub: at least one. The released setting has room for one value, so this holds them all.
+/// One or more public URLs of the Mercure hub. The public API declares the setting as a single value of this type, so
+/// the list is inside it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct AudienceUrl(Vec<HttpUrl>);
 
@@ -256,7 +264,7 @@ pub struct AudienceUrl(Vec<HttpUrl>);
 struct HttpUrl(String);
 
 impl AudienceUrl {
-    /// The first.
+    /// Returns the first URL.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.all().next().unwrap_or_default()
@@ -271,7 +279,8 @@ impl Value for Option<AudienceUrl> {
     const KIND: Kind = Vec::<HttpUrl>::KIND;
 
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
-        Ok(Some(Vec::read(setting, raw_values)?).filter(|urls| !urls.is_empty()).map(AudienceUrl))
+        let urls: Vec<HttpUrl> = Vec::read(setting, raw_values)?;
+        Ok(if urls.is_empty() { None } else { Some(AudienceUrl(urls)) })
     }
 }
 
@@ -295,14 +304,18 @@ impl ParseValue for OriginPattern {
     }
 }
 
-/// A web origin as browsers send it, `https://app.example` or `http://10.0.0.5:3000`; all subdomains of a site,
-/// `https://*.app.example`; that of an app or an extension, such as `capacitor://localhost`;
-/// `null` for pages without one (local files, sandboxed frames); or `*` for all.
+/// An origin that may use the API from a browser. It is one of:
+///
+/// - a web origin as browsers send it, such as `https://app.example` or `http://10.0.0.5:3000`;
+/// - all subdomains of a site, such as `https://*.app.example`;
+/// - the origin of an app or a browser extension, such as `capacitor://localhost`;
+/// - `null`, for pages without an origin (local files and sandboxed frames);
+/// - `*`, for all origins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct CorsOrigin(String);
 
 impl CorsOrigin {
-    /// In lower case.
+    /// Returns the origin in lower case.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -319,12 +332,16 @@ impl ParseValue for CorsOrigin {
         if text == "*" || text == "null" || is_app_origin(&text) {
             return Some(Self(text));
         }
-        let site = <OriginPattern as ParseValue>::parse(&text).filter(|_| !text.ends_with('/'));
-        site.map(|site| Self(site.as_str().to_owned()))
+        if text.ends_with('/') {
+            return None;
+        }
+
+        let site = <OriginPattern as ParseValue>::parse(&text)?;
+        Some(Self(site.as_str().to_owned()))
     }
 }
 
-/// Whether this is the origin of an app or an extension, whose scheme its platform or its author has chosen.
+/// Whether `text` is the origin of an app or a browser extension, which has a custom scheme such as `capacitor`.
 fn is_app_origin(text: &str) -> bool {
     let Some((scheme, host)) = text.split_once("://") else { return false };
     let is_misspelt = ["http", "https"].iter().any(|web| strsim::jaro_winkler(scheme, web) >= SIMILARITY_MIN);
@@ -337,9 +354,15 @@ fn is_app_origin(text: &str) -> bool {
 /// Parses an http or https URL without a user name or password.
 fn http_url(text: &str) -> Option<Url> {
     let is_http = text.starts_with("http://") || text.starts_with("https://");
-    // `Url` would encode or drop other characters.
-    let url = Url::parse(text).ok().filter(|_| is_http && text.bytes().all(|byte| byte.is_ascii_graphic()))?;
-    (url.username().is_empty() && url.password().is_none() && url.port() != Some(0)).then_some(url)
+    // `Url` would silently encode or drop spaces, control characters and non-ASCII characters.
+    let is_printable_ascii = text.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_http || !is_printable_ascii {
+        return None;
+    }
+
+    let url = Url::parse(text).ok()?;
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    if has_credentials || url.port() == Some(0) { None } else { Some(url) }
 }
 
 /// Whether a path can be appended to the URL.

@@ -14,13 +14,17 @@ use crate::text::Lookalike;
 /// The first violated rule.
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let name = |field: &str| config.sources.name(Setting::of(field));
-    // `Alone`: a setting lacks another one that it requires.
+    // The error for a setting that was given without another setting that it requires.
     let requires = |given, missing| {
-        let (is_variable, missing) =
-            (config.sources.origin(Setting::of(given)) == Origin::Environment, Setting::of(missing));
-        let variable = missing.content_variable().filter(|_| is_variable).map(|variable| format!(" or {variable}"));
-        Err(ConfigError::Alone { name: name(given), missing: missing.flag() + &variable.unwrap_or_default() })
+        let required = Setting::of(missing);
+        let is_from_environment = config.sources.origin(Setting::of(given)) == Origin::Environment;
+        let missing = match required.content_variable() {
+            Some(variable) if is_from_environment => format!("{} or {variable}", required.flag()),
+            _ => required.flag(),
+        };
+        Err(ConfigError::Alone { name: name(given), missing })
     };
+
     if config.bootstrap && !config.join.is_empty() {
         return Err(ConfigError::BootstrapAndJoin { bootstrap: name("bootstrap"), join: name("join") });
     }
@@ -38,6 +42,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         return requires("ephemeral", "join");
     }
 
+    // Each of these groups must be set completely or not at all.
     let Config { tls_cert, tls_key, peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = config;
     let clients = [("tls_cert", tls_cert.is_some()), ("tls_key", tls_key.is_some())];
     let peers = [("peer_tls_cert", peer_tls_cert), ("peer_tls_key", peer_tls_key), ("peer_tls_ca", peer_tls_ca)];
@@ -46,8 +51,9 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         ("webhook_match", !config.webhook_match.is_empty()),
         ("webhook_secret_file", config.webhook_secret_file.is_some()),
     ];
-    for together in [clients.as_slice(), &peers.map(|(field, file)| (field, file.is_some())), &webhook] {
-        let [given, missing] = [true, false].map(|wanted| together.iter().find(|(_, is_given)| *is_given == wanted));
+    for group in [clients.as_slice(), &peers.map(|(field, file)| (field, file.is_some())), &webhook] {
+        let given = group.iter().find(|(_, is_given)| *is_given);
+        let missing = group.iter().find(|(_, is_given)| !is_given);
         if let (Some((given, _)), Some((missing, _))) = (given, missing) {
             return requires(given, missing);
         }
@@ -68,6 +74,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         }
         _ => {}
     }
+
     if !config.auth_site.is_empty() && config.auth_url.is_none() {
         return requires("auth_site", "auth_url");
     }
@@ -78,7 +85,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         return requires("outbox_ca", "outbox_url_file");
     }
 
-    let (listen, peer_listen) = (config.listen, config.peer_listen_address());
+    let listen = config.listen;
+    let peer_listen = config.peer_listen_address();
     if config.is_exposed() && !config.requires_auth() {
         return Err(ConfigError::OpenToAll { name: name("listen"), address: listen.to_string() });
     }
@@ -126,15 +134,15 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 }
 
 impl Config {
-    /// [`Self::warnings`], and those about single values and files. Does blocking I/O.
+    /// Returns [`Self::warnings`], followed by the warnings about individual values and files. Does blocking I/O.
     pub(crate) fn all_warnings(&self) -> Vec<String> {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
         let combinations = self.warnings().into_iter().map(str::to_owned);
         let patterns = SETTINGS.iter().filter_map(|setting| self.wildcard_warning(setting));
         let syntax = SETTINGS.iter().filter_map(|setting| self.syntax_warning(setting));
-        let of_values =
+        let value_warnings =
             lookalikes.chain(syntax).chain(patterns).chain(self.policy_warnings()).chain(self.secret_warnings());
-        combinations.chain(self.guard_warnings()).chain(of_values).collect()
+        combinations.chain(self.guard_warnings()).chain(value_warnings).collect()
     }
 
     fn syntax_warning(&self, setting: &Setting) -> Option<String> {
@@ -142,12 +150,17 @@ impl Config {
     }
 
     fn wildcard_warning(&self, setting: &Setting) -> Option<String> {
-        let patterns = self.sources.values(setting).into_iter().filter(|_| setting.kind == Kind::Many("PATTERN"));
-        let warning = patterns.filter_map(|text| Pattern::parse(&text).ok()).find_map(|it| it.wildcard_warning())?;
+        if setting.kind != Kind::Many("PATTERN") {
+            return None;
+        }
+
+        let mut patterns = self.sources.values(setting).into_iter().filter_map(|text| Pattern::parse(&text).ok());
+        let warning = patterns.find_map(|pattern| pattern.wildcard_warning())?;
         Some(format!("{}: {warning}", self.sources.name(setting)))
     }
 
-    /// An audience or a pattern is valid with a no-break space, but then matches nothing.
+    /// Warns of an invisible or typographic character in a value. An audience or a pattern with a no-break space is
+    /// valid, for example, but doesn't match what the user intended.
     fn lookalike_warning(&self, setting: &Setting) -> Option<String> {
         let found = Lookalike::find(&self.sources.values(setting).concat())?;
         Some(format!("{} has {found}, which counts as a part of its value", self.sources.name(setting)))
@@ -156,9 +169,14 @@ impl Config {
     /// Combinations that work, but are probably a mistake.
     #[must_use]
     pub fn warnings(&self) -> Vec<&'static str> {
-        // Secrets are rarely shared with other applications.
+        // Only public keys call for an audience check, since a secret is rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();
+        let advertises_wildcard = self
+            .advertise_peer
+            .as_ref()
+            .is_some_and(|peer| peer.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
+
         let warnings = [
             (
                 self.is_open_behind_proxy(),
@@ -174,9 +192,7 @@ impl Config {
                 "--auth-url is plain HTTP to another machine: that network can read sessions, and sign anyone in",
             ),
             (
-                self.advertise_peer
-                    .as_ref()
-                    .is_some_and(|peer| peer.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())),
+                advertises_wildcard,
                 "--advertise-peer is a wildcard address, at which other machines can't reach this node: use its own address or name",
             ),
             (self.auth_url.is_none() && !self.auth_header.is_empty(), "--auth-header has no effect without --auth-url"),

@@ -9,19 +9,19 @@ use crate::text::{self, HIDDEN, Input};
 /// Variables that client commands read, and nodes ignore.
 const FOR_CLIENTS: [&str; 3] = ["REPL_CONTEXT", "REPL_SERVER", "REPL_TOKEN"];
 
-/// What a variable holds.
+/// What an environment variable holds.
 #[derive(Debug, PartialEq)]
 pub(super) enum Variable {
-    /// The value of its setting.
+    /// The value of a setting.
     Text(String),
-    /// The content of the file that its setting would name.
+    /// A secret, key or certificate that would otherwise be read from a file.
     Content(Input),
-    /// Nothing. This is its name.
+    /// The variable is treated as unset. Holds its name and the reason.
     Ignored(String, Ignored),
 }
 
-/// Reads the settings among the variables. Adds misspelt names and values that are not UTF-8 to `errors`. Platforms and
-/// applications have variables of their own that start with `REPL_`.
+/// Extracts the settings from environment variables. Adds misspelt names and values that are not UTF-8 to `errors`. A
+/// name that resembles no setting is ignored, since some platforms and applications also use the prefix `REPL_`.
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     errors: &mut Vec<ConfigError>,
@@ -34,6 +34,7 @@ pub(super) fn read(
         if !name.starts_with("REPL_") || FOR_CLIENTS.contains(&name) || is_service_link(name, &value) {
             continue;
         }
+
         let is_named = |setting: &&Setting| setting.variable() == name || setting.content_variable() == Some(name);
         match SETTINGS.iter().chain([&CONFIG]).find(is_named) {
             Some(setting) if is_misnamed => {
@@ -47,12 +48,15 @@ pub(super) fn read(
             None => {}
         }
     }
+
     errors.extend(conflicts(&found));
     found
 }
 
 fn variable(setting: &Setting, name: &str, value: &OsStr) -> Result<Variable, ConfigError> {
     let value = value.to_str().ok_or_else(|| ConfigError::NotUnicode { name: name.to_owned() })?;
+
+    // A variable that can hold either a path or the content, such as `REPL_TLS_CERT`, holds the content if it is PEM.
     let holds_content = |variable: &&str| *variable == name && (setting.variable() != name || inputs::is_pem(value));
     Ok(match (text::unquoted(value), setting.content_variable().filter(holds_content)) {
         ("", _) => Variable::Ignored(name.to_owned(), Ignored::Empty),
@@ -61,19 +65,26 @@ fn variable(setting: &Setting, name: &str, value: &OsStr) -> Result<Variable, Co
     })
 }
 
-/// The settings for which one variable names a file, and another one has the content.
+/// Returns an error for each setting that is given twice: as a path in one variable, and as content in another.
 fn conflicts(found: &[(&Setting, Variable)]) -> impl Iterator<Item = ConfigError> {
     found.iter().filter_map(|(setting, variable)| {
         let Variable::Content(content) = variable else { return None };
-        found.iter().find(|(other, variable)| other.field == setting.field && matches!(variable, Variable::Text(_)))?;
+        let has_path =
+            found.iter().any(|(other, variable)| other.field == setting.field && matches!(variable, Variable::Text(_)));
+        if !has_path {
+            return None;
+        }
+
         let reason = format!("conflicts with {}: leave out one of them", setting.variable());
         Some(ConfigError::Value { name: content.to_string(), text: HIDDEN.to_owned(), reason })
     })
 }
 
-/// Whether a variable has the name of a setting with a typo, with words added or missing at its end, or two or more of its words.
+/// Whether a variable was probably meant to be a setting: its name is a setting's name with a typo, has words added or
+/// missing at the end, or consists of two or more of the setting's words.
 fn resembles_setting(variable: &str) -> bool {
     const SIMILARITY_MIN: f64 = 0.7;
+
     let name = variable.trim_start_matches("REPL_").to_lowercase().replace('-', "_");
     let resembles = |field: &str| {
         let begins_alike = name.split('_').zip(field.split('_')).all(|(one, other)| one == other);
@@ -81,10 +92,11 @@ fn resembles_setting(variable: &str) -> bool {
         let is_similar = |known: &str| strsim::normalized_damerau_levenshtein(&name, known) >= SIMILARITY_MIN;
         begins_alike || is_part || is_similar(field) || is_similar(field.trim_end_matches("_file"))
     };
+
     match &*name {
         // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
         "port" | "policy" => true,
-        // The user for the replication of a database, and not `REPL_USER_HISTORY_BYTES`.
+        // `REPL_USER` usually names a database's replication user, and is not short for `REPL_USER_HISTORY_BYTES`.
         "user" => false,
         _ => SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field)),
     }
@@ -96,8 +108,8 @@ fn is_service_link(name: &str, value: &OsStr) -> bool {
     let is_url = || value.to_string_lossy().contains("://");
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
-        || name.contains("_PORT_") && (name.contains("_TCP") || name.contains("_UDP"))
-        || name.ends_with("_PORT") && is_url()
+        || (name.contains("_PORT_") && (name.contains("_TCP") || name.contains("_UDP")))
+        || (name.ends_with("_PORT") && is_url())
 }
 
 #[cfg(test)]

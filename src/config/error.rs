@@ -21,7 +21,7 @@ pub enum ConfigError {
     Syntax { path: PathBuf, line: usize, message: String },
     #[error("{}, line {line}: unknown setting `{name}`: {advice}", path.display())]
     UnknownKey { path: PathBuf, line: usize, name: String, advice: String },
-    /// A variable resembles a setting, but is none.
+    /// An environment variable looks like a misspelt setting.
     #[error("unknown setting {name} in the environment: {advice}")]
     UnknownVariable { name: String, advice: String },
     #[error("{name} is not valid UTF-8")]
@@ -77,11 +77,11 @@ impl ConfigError {
         let advice = if name == CONFIG.name() {
             "a configuration file can't include another one".to_owned()
         } else if name == "server" {
-            // The usual heading in the files of other programs, not a misspelt `sender`.
+            // Many other programs have a `[server]` section, so don't suggest `sender`.
             NO_SUGGESTION.to_owned()
         } else {
             let suggestion =
-                nearest(name, SETTINGS.iter().map(Setting::name)).map(|it| format!("did you mean `{it}`?"));
+                nearest(name, SETTINGS.iter().map(Setting::name)).map(|known| format!("did you mean `{known}`?"));
             secret_advice(name).or(suggestion).unwrap_or_else(|| NO_SUGGESTION.to_owned())
         };
         Self::UnknownKey { path: path.to_owned(), line, name: stray(name), advice }
@@ -90,7 +90,7 @@ impl ConfigError {
     pub(super) fn unknown_variable(name: &str) -> Self {
         let contents = SETTINGS.iter().filter_map(Setting::content_variable).map(str::to_owned);
         let nearest = nearest(name, SETTINGS.iter().map(Setting::variable).chain(contents));
-        let advice = nearest.map_or_else(|| NO_SUGGESTION.to_owned(), |it| format!("did you mean {it}?"));
+        let advice = nearest.map_or_else(|| NO_SUGGESTION.to_owned(), |known| format!("did you mean {known}?"));
         Self::UnknownVariable { name: name.to_owned(), advice }
     }
 }
@@ -102,8 +102,8 @@ pub(super) const SIMILARITY_MIN: f64 = 0.8;
 
 /// The known name that is most similar to a misspelt one, if any is similar enough.
 pub(super) fn nearest(name: &str, known: impl IntoIterator<Item = String>) -> Option<String> {
-    let plain = |name: &str| name.trim_start_matches("REPL_").to_lowercase().replace('-', "_");
-    let similarity = |known: &String| strsim::jaro_winkler(&plain(name), &plain(known));
+    let normalize = |name: &str| name.trim_start_matches("REPL_").to_lowercase().replace('-', "_");
+    let similarity = |known: &String| strsim::jaro_winkler(&normalize(name), &normalize(known));
     let similar = known.into_iter().filter(|known| similarity(known) >= SIMILARITY_MIN);
     similar.max_by(|a, b| similarity(a).total_cmp(&similarity(b)))
 }

@@ -30,6 +30,7 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
         message: syntax_error(text, &error),
     };
     let table = DeTable::parse(text).map_err(invalid)?;
+
     let mut entries = Vec::new();
     for (key, value) in table.get_ref() {
         let line = line_of(key.span().start);
@@ -38,7 +39,7 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
         match (setting, raw_values(value.get_ref())) {
             (None, _) => errors.push(ConfigError::unknown_key(path, line, name)),
             (Some(setting @ Setting { field: "policies", .. }), None) => {
-                // Only here are the lines of its faults known.
+                // Validate the policies now, while the line numbers of their errors are still known.
                 if let Some(Err(faults)) = value.get_ref().as_table().map(policies::parse) {
                     errors.extend(faults.into_iter().map(|fault| {
                         let origin = Origin::File { path: path.to_owned(), line: line_of(fault.span().start) };
@@ -62,10 +63,11 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
     Ok(entries)
 }
 
-/// The parser's message, and the causes that it doesn't name. It never quotes the line, which may have a secret.
+/// Returns the parser's message, with hints at likely causes. It never quotes the line, which may contain a secret.
 pub(super) fn syntax_error(text: &str, error: &Error) -> String {
     let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
     let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
+
     let is_bare_pattern = line.trim_start().starts_with("[policies.") && !line.contains(['"', '\'']);
     let advice = if is_bare_pattern { r#"; a pattern needs quotes, as in [policies."room:*"]"# } else { "" };
     format!("{}{advice}{}", error.message().trim().replace('\n', ", "), Lookalike::remark(line))

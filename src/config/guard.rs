@@ -1,4 +1,5 @@
-//! Refuses settings with which a node would run, but not as they were meant: open to all, or with its data off its volume.
+//! Rejects settings with which a node would run, but unsafely: without the intended authentication, or with its data
+//! outside the intended volume.
 
 use std::path::Path;
 
@@ -6,40 +7,48 @@ use super::sources::Ignored;
 use super::{CONFIG, Config, ConfigError, Setting};
 use crate::text::HIDDEN;
 
-/// The settings that say who is signed in, and those that only apply to tokens: of the API, and of the hub.
+/// The settings that authenticate clients of the API.
 const API_KEYS: [&str; 4] = ["token_key_file", "token_secret_file", "token_jwks_url", "auth_url"];
+/// The settings that check the claims of the API's tokens. They have no effect without a key.
 const API_CLAIMS: [&str; 2] = ["token_issuer", "token_audience"];
+/// The settings that authenticate clients of the Mercure hub.
 const HUB_KEYS: [&str; 4] = [
     "mercure_publisher_key_file",
     "mercure_subscriber_key_file",
     "mercure_publisher_jwks_url",
     "mercure_subscriber_jwks_url",
 ];
+/// The settings that check the claims of the hub's tokens.
 const HUB_CLAIMS: [&str; 2] = ["mercure_issuer", "mercure_audience"];
 
-/// The file by which [`DataDir`](crate::storage::DataDir) knows its node.
-const IDENTITY: &str = "node.json";
+/// The file in which [`DataDir`](crate::storage::DataDir) stores the node's identity. A new node doesn't have it yet.
+const IDENTITY_FILE: &str = "node.json";
 
 impl Config {
+    /// Checks that authentication is not disabled by accident. A temporary node is exempt, since it may use the
+    /// production configuration file without the production keys.
+    ///
     /// # Errors
-    /// Tokens were meant, but the node has no key. A temporary node may lack it: it takes the file of production.
+    /// The settings show that tokens were intended, but the node has no key to verify them.
     pub(super) fn check_keys(&self) -> Result<(), ConfigError> {
         if self.has_keys() || self.insecure || self.temporary {
             return Ok(());
         }
-        let of_hub = |fields: &[&str], field| !self.is_mercure_enabled() && fields.contains(&field);
-        let is_key = |field| API_KEYS.contains(&field) || of_hub(&HUB_KEYS, field);
-        let is_claim = |field| API_CLAIMS.contains(&field) || of_hub(&HUB_CLAIMS, field);
+
+        let is_for_disabled_hub = |fields: &[&str], field| !self.is_mercure_enabled() && fields.contains(&field);
+        let is_key = |field| API_KEYS.contains(&field) || is_for_disabled_hub(&HUB_KEYS, field);
+        let is_claim = |field| API_CLAIMS.contains(&field) || is_for_disabled_hub(&HUB_CLAIMS, field);
         let refusal = |fault: &str| {
             format!(
                 "{fault}, and the node has no key to verify tokens: give it one (REPL_TOKEN_SECRET, --token-key-file or \
                  --token-jwks-url), or use --insecure to run without"
             )
         };
+
         for (field, name, ignored) in self.sources.ignored() {
             let (text, reason) = match ignored {
                 Ignored::Empty if is_key(field) => ("", refusal("is empty")),
-                // The file may have the key.
+                // An ignored `REPL_CONFIG` counts too, since the file that it names may set the key.
                 Ignored::Misnamed if is_key(field) || is_claim(field) || *field == CONFIG.field => {
                     (HIDDEN, refusal(MISNAMED))
                 }
@@ -47,6 +56,7 @@ impl Config {
             };
             return Err(ConfigError::Value { name: name.clone(), text: text.to_owned(), reason });
         }
+
         for setting in API_CLAIMS.into_iter().chain(HUB_CLAIMS).filter(|field| is_claim(field)).map(Setting::of) {
             if let Some(text) = self.sources.values(setting).first() {
                 return Err(self.sources.invalid_value(setting, text, refusal("is for tokens")));
@@ -55,30 +65,36 @@ impl Config {
         Ok(())
     }
 
-    /// Whether anybody may do anything, although the operator hasn't said so with `--insecure`.
+    /// Whether every client has full access, although the operator hasn't asked for that with `--insecure`.
     pub(crate) fn is_open_by_default(&self) -> bool {
         !self.requires_auth() && !self.insecure
     }
 
-    /// Whether the settings say that such a node is behind a proxy. Those of a temporary node describe production.
+    /// Whether the node is [open by default](Self::is_open_by_default) and has a trusted proxy. A temporary node
+    /// doesn't count, since its proxy setting is meant for production.
     pub(crate) fn is_open_behind_proxy(&self) -> bool {
         self.is_open_by_default() && !self.trusted_proxy.is_empty() && !self.temporary
     }
 
     /// # Errors
-    /// A new node would write to a path that nothing has expanded. One that has its data there already only warns.
+    /// A new node would write to a path that contains an unexpanded variable or `~`. A node that already has data only
+    /// gets a warning.
     pub(crate) fn check_paths(&self) -> Result<(), ConfigError> {
-        self.unexpanded_paths().next().filter(|_| !self.data_dir.join(IDENTITY).exists()).map_or(Ok(()), Err)
+        match self.unexpanded_paths().next() {
+            Some(error) if !self.data_dir.join(IDENTITY_FILE).exists() => Err(error),
+            _ => Ok(()),
+        }
     }
 
-    /// What the checks above let pass.
+    /// Returns warnings about the ignored variables and unexpanded paths that don't prevent the node from starting.
     pub(super) fn guard_warnings(&self) -> impl Iterator<Item = String> {
         let misnamed = self.sources.ignored().iter().filter(|(.., ignored)| *ignored == Ignored::Misnamed);
         let misnamed = misnamed.map(|(_, name, _)| format!("{name} {MISNAMED}"));
         misnamed.chain(self.unexpanded_paths().map(|error| format!("{error}, and move what the node has stored there")))
     }
 
-    /// Only the paths that a node creates: the others are not found.
+    /// Returns an error for each unexpanded path that the node would create. Paths that it only reads need no check,
+    /// since opening them fails.
     fn unexpanded_paths(&self) -> impl Iterator<Item = ConfigError> {
         let paths = [
             ("data_dir", Some(&self.data_dir)),
@@ -96,17 +112,20 @@ impl Config {
 
 const MISNAMED: &str = "is ignored, since its name begins with a byte-order mark or another invisible character";
 
-/// As a shell, a template, Windows or systemd would expand it.
+/// Whether a path contains syntax that a shell, a template engine, Windows or systemd should have expanded.
 fn is_unexpanded(path: &Path) -> bool {
     let text = path.to_string_lossy();
     let in_name = |letter: char| letter.is_ascii_alphabetic() || letter == '_';
     let is_name = |name: &str| name.len() > 2 && name.chars().all(in_name);
-    let is_specifier = |part: &str| part.strip_prefix('%').is_some_and(|it| it.len() == 1 && it.starts_with(in_name));
-    text.starts_with('~')
-        || text.split('/').any(|part| part == "~" || is_specifier(part))
-        || text.split('$').skip(1).any(|rest| rest.starts_with(['{', '(']) || rest.starts_with(in_name))
-        || text.contains("{{")
-        || text.split('%').skip(1).any(|rest| is_name(rest) && text.contains(&format!("%{rest}%")))
+    let is_systemd_specifier =
+        |part: &str| part.strip_prefix('%').is_some_and(|rest| rest.len() == 1 && rest.starts_with(in_name));
+
+    let has_tilde = text.starts_with('~') || text.split('/').any(|part| part == "~");
+    let has_systemd_specifier = text.split('/').any(is_systemd_specifier);
+    let has_shell_variable =
+        text.split('$').skip(1).any(|rest| rest.starts_with(['{', '(']) || rest.starts_with(in_name));
+    let has_windows_variable = text.split('%').skip(1).any(|rest| is_name(rest) && text.contains(&format!("%{rest}%")));
+    has_tilde || has_systemd_specifier || has_shell_variable || has_windows_variable || text.contains("{{")
 }
 
 #[cfg(test)]

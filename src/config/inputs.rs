@@ -7,7 +7,8 @@ use super::value::{InvalidText, Value};
 use super::{Config, ConfigError, Kind, Setting};
 use crate::text::{self, Debris, HIDDEN, Input, Placeholders, PublicText};
 
-/// The fields of these settings, and their variables. Where that is the setting's own, it holds a path unless it holds PEM.
+/// Each setting that names a file, and the variable that can hold the file's content instead. Some settings, such as
+/// `tls_cert`, use one variable for both: its value is content if it is PEM, and otherwise a path.
 const CONTENT_VARIABLES: [(&str, &str); 13] = [
     ("token_key_file", "REPL_TOKEN_KEY"),
     ("token_secret_file", TOKEN_SECRET),
@@ -29,11 +30,12 @@ pub(crate) const TOKEN_SECRET: &str = "REPL_TOKEN_SECRET";
 impl Setting {
     /// The variable that can hold the content of the file that this setting names.
     pub(super) fn content_variable(&self) -> Option<&'static str> {
-        CONTENT_VARIABLES.iter().find_map(|(field, variable)| (*field == self.field).then_some(*variable))
+        CONTENT_VARIABLES.iter().find(|(field, _)| *field == self.field).map(|(_, variable)| *variable)
     }
 }
 
-/// Advice for those who try `token-secret` or the like as a flag, or in the file.
+/// Returns advice if `name`, such as `token-secret`, is an attempt to pass a secret as a flag or in the configuration
+/// file.
 pub(crate) fn secret_advice(name: &str) -> Option<String> {
     let field = format!("{name}_file").replace('-', "_");
     let (_, variable) = CONTENT_VARIABLES.iter().find(|(known, _)| *known == field)?;
@@ -43,26 +45,28 @@ pub(crate) fn secret_advice(name: &str) -> Option<String> {
 /// Reads the value of a variable that holds a file's content.
 ///
 /// # Errors
-/// More than whitespace and a pair of quotes was pasted with it, or it is the name of the file.
+/// The value contains [`Debris`] from copying and pasting, or is a path instead of the file's content.
 pub(crate) fn content(variable: &'static str, value: &str) -> Result<Input, ConfigError> {
     let value = text::without_outer_quotes(value).trim();
     if is_pem(value) {
-        // Many forms and `.env` files take only one line.
+        // Unescape line breaks, since many web forms and `.env` files accept only one line.
         return Ok(Input::variable(variable, &value.replace("\\r", "").replace("\\n", "\n")));
     }
+
     let reason = match Debris::find(value) {
         Some(debris) => format!("{debris}: paste the value alone"),
-        // It would work as a secret, but one that anybody can guess.
+        // A path would work as a secret, but anybody could guess it.
         None if is_path(value) => format!("is the name of a file, not its content: put that into {variable}_FILE"),
         None => return Ok(Input::variable(variable, value)),
     };
     Err(ConfigError::Value { name: variable.to_owned(), text: HIDDEN.to_owned(), reason })
 }
 
-/// Stricter than [`text::is_file_name`], since a good secret must never be refused. Base64 has capitals.
+/// Whether `text` is clearly a path. This is stricter than [`text::is_file_name`], since a valid secret must never be
+/// rejected. Base64 can begin with a slash too, but contains capital letters.
 fn is_path(text: &str) -> bool {
     let is_plain = text.chars().all(|letter| letter.is_ascii_lowercase() || "0123456789/._-".contains(letter));
-    is_plain && text.starts_with('/') || Path::new(text).is_file()
+    (is_plain && text.starts_with('/')) || Path::new(text).is_file()
 }
 
 pub(super) fn is_pem(text: &str) -> bool {
@@ -70,49 +74,59 @@ pub(super) fn is_pem(text: &str) -> bool {
 }
 
 impl Config {
-    /// Only a node for development or tests, or one that is insecure on purpose, takes a placeholder as a secret.
+    /// Whether a placeholder such as `changeme` is accepted as a secret, which requires `--temporary` or `--insecure`.
     pub(crate) fn placeholders(&self) -> Placeholders {
         if self.temporary || self.insecure { Placeholders::Allowed } else { Placeholders::Refused }
     }
 
-    /// Warns of placeholders, and of debris in the files whose bytes are the secret. Those keep their meaning, since signers and
-    /// other nodes may use the same bytes. Does blocking I/O.
+    /// Returns warnings about secrets that are placeholders or contain [`Debris`]. The debris is not removed, since
+    /// token signers and other nodes may use the same bytes. Does blocking I/O.
     pub(crate) fn secret_warnings(&self) -> BTreeSet<String> {
         let keys = [&self.token_secret_file, &self.mercure_publisher_key_file, &self.mercure_subscriber_key_file];
         let secrets = keys.into_iter().flatten().chain(&self.cluster_secret_file);
-        // A pipe can be read only once.
-        let read = |file: &Input| file.path().is_none_or(Path::is_file).then(|| file.read_to_string().ok())?;
-        let of_secret = |file| secret_warning(file, read(file)?.as_bytes());
-        let of_url = |file| secret_warning(file, text::without_outer_quotes(&read(file)?).as_bytes());
-        let placeholders = secrets
-            .clone()
-            .chain(&self.webhook_secret_file)
-            .filter(|_| self.placeholders() == Placeholders::Allowed)
-            .filter_map(|file| placeholder_warning(file, read(file)?.as_bytes()));
-        secrets
-            .filter_map(of_secret)
-            .chain(self.outbox_url_file.as_ref().and_then(of_url))
-            .chain(placeholders)
-            .collect()
+        // Skip special files: a pipe can be read only once, and the node still needs its content.
+        let read = |file: &Input| if file.path().is_none_or(Path::is_file) { file.read_to_string().ok() } else { None };
+
+        let mut warnings: BTreeSet<String> =
+            secrets.clone().filter_map(|file| secret_warning(file, read(file)?.as_bytes())).collect();
+        if let Some(file) = &self.outbox_url_file
+            && let Some(url) = read(file)
+        {
+            warnings.extend(secret_warning(file, text::without_outer_quotes(&url).as_bytes()));
+        }
+        if self.placeholders() == Placeholders::Allowed {
+            let secrets = secrets.chain(&self.webhook_secret_file);
+            warnings.extend(secrets.filter_map(|file| placeholder_warning(file, read(file)?.as_bytes())));
+        }
+        warnings
     }
 }
 
-/// One of [`Config::secret_warnings`].
+/// Returns a warning if a secret contains [`Debris`] from copying and pasting.
 pub(crate) fn secret_warning(file: &Input, content: &[u8]) -> Option<String> {
-    let debris = Debris::find(str::from_utf8(content).ok().filter(|text| !is_pem(text))?);
-    // That is an error of its own.
-    let debris = debris.filter(|debris| *debris != Debris::Reference)?;
+    let text = str::from_utf8(content).ok()?;
+    if is_pem(text) {
+        return None;
+    }
+
+    let debris = Debris::find(text)?;
+    // An unexpanded reference is reported separately, as a placeholder.
+    if debris == Debris::Reference {
+        return None;
+    }
+
     Some(format!(
         "the secret in {file} {debris}, which counts as a part of it: correct the file, unless all who share the secret use \
          these very bytes"
     ))
 }
 
-/// One of [`Config::secret_warnings`].
+/// Returns a warning if a secret is a placeholder such as `changeme`.
 pub(crate) fn placeholder_warning(file: &Input, content: &[u8]) -> Option<String> {
-    let is_placeholder = PublicText::find(content) == Some(PublicText::Placeholder);
-    is_placeholder
-        .then(|| format!("the secret in {file} is a placeholder that others can guess: a production node refuses it"))
+    if PublicText::find(content) != Some(PublicText::Placeholder) {
+        return None;
+    }
+    Some(format!("the secret in {file} is a placeholder that others can guess: a production node refuses it"))
 }
 
 impl Value for Option<Input> {
@@ -122,7 +136,7 @@ impl Value for Option<Input> {
         Ok(Option::<PathBuf>::read(setting, raw_values)?.map(Input::file))
     }
 
-    fn of_content(variable: &Input) -> Option<Self> {
+    fn from_content(variable: &Input) -> Option<Self> {
         Some(Some(variable.clone()))
     }
 }
@@ -134,7 +148,7 @@ impl Value for Vec<Input> {
         Vec::<PathBuf>::read(setting, raw_values).map(Input::files)
     }
 
-    fn of_content(variable: &Input) -> Option<Self> {
+    fn from_content(variable: &Input) -> Option<Self> {
         Some(vec![variable.clone()])
     }
 }

@@ -32,6 +32,7 @@ mod value;
 use std::ffi::OsString;
 use std::path::Path;
 
+pub(crate) use address::WebhookUrl;
 pub use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
 };
@@ -41,8 +42,6 @@ pub(crate) use inputs::{TOKEN_SECRET, content, placeholder_warning, secret_advic
 pub(crate) use redaction::{redacted, stray};
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};
-// `reachable` maps a wildcard listen address to loopback.
-pub(crate) use address::WebhookUrl;
 pub use settings::{CONFIG, Config, SETTINGS, reachable};
 pub use sources::{Origin, Sources};
 pub(crate) use table_name::TableName;
@@ -77,7 +76,8 @@ impl Config {
         Ok(config)
     }
 
-    /// Like [`Self::load`], for `repl config show`, which has to work where the node's keys and its data are not.
+    /// Like [`Self::load`], but doesn't check keys and paths: `repl config show` must also work on a machine that has
+    /// neither the node's keys nor its data.
     pub(crate) fn load_to_show(
         flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -101,6 +101,7 @@ impl Config {
     ) -> Result<Self, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let mut sources = Sources::default();
+
         for (setting, raw_values) in flags {
             sources.add(setting, Origin::Flag, raw_values);
         }
@@ -108,9 +109,10 @@ impl Config {
             match variable {
                 Variable::Text(text) => sources.add(setting, Origin::Environment, vec![text]),
                 Variable::Content(content) => sources.add_content(setting, content),
-                Variable::Ignored(name, why) => sources.add_ignored(setting, name, why),
+                Variable::Ignored(name, reason) => sources.add_ignored(setting, name, reason),
             }
         }
+
         let file = sources.texts(&CONFIG).first().cloned();
         if let Some(path) = file.as_deref().map(Path::new) {
             match file::read(path, &mut errors) {
@@ -122,15 +124,21 @@ impl Config {
                 Err(error) => errors.push(error),
             }
         }
+
+        // A temporary node may share its file with a production node, but not its addresses, data or cluster.
         let temporary = Setting::of("temporary");
         if sources.read(temporary).unwrap_or(false) {
             if matches!(sources.origin(temporary), Origin::File { .. }) {
                 let reason = "would apply wherever this file is used: pass it as a flag or a variable".to_owned();
                 errors.push(sources.invalid_value(temporary, "true", reason));
             }
-            sources.ignore_in_file(Setting::places_node);
+            sources.ignore_in_file(Setting::is_node_specific);
         }
-        Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)
+
+        match Self::read(sources, &mut errors) {
+            Some(config) if errors.is_empty() => Ok(config),
+            _ => Err(errors),
+        }
     }
 }
 

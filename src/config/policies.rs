@@ -1,4 +1,5 @@
-//! Declared policies: a table with a table of settings for each pattern. The keys are the options of `repl policy set`.
+//! Parses the topic policies in the configuration: a TOML table that maps each pattern to a table of settings. The keys
+//! are the options of `repl policy set`.
 
 use std::time::Duration;
 
@@ -38,7 +39,8 @@ impl Value for DeclaredPolicies {
         let no_table = |cause: &str| InvalidText::new(given, format!("is not a table such as {EXAMPLE}{cause}"));
         let inner = text::without_outer_quotes(given).trim();
         let json = serde_json::from_str::<toml::Value>(inner);
-        // A flag or a variable has an inline table, the same in JSON, or the lines of a file.
+
+        // The value may be a JSON object, an inline TOML table or a whole TOML file. Convert all three to a file.
         let text = match &json {
             Ok(table) => format!("{} = {table}", setting.field),
             Err(_) if inner.starts_with('{') => format!("{} = {inner}", setting.field),
@@ -50,19 +52,23 @@ impl Value for DeclaredPolicies {
             }
             _ => no_table(&format!(": {}", syntax_error(&text, &error))),
         })?;
-        let only = file.get_ref().get(setting.field).filter(|_| file.get_ref().len() == 1);
-        let table = only.and_then(|value| value.get_ref().as_table()).ok_or_else(|| no_table(""))?;
+
+        if file.get_ref().len() != 1 {
+            return Err(no_table(""));
+        }
+        let policies = file.get_ref().get(setting.field);
+        let table = policies.and_then(|value| value.get_ref().as_table()).ok_or_else(|| no_table(""))?;
         parse(table).map_err(|mut faults| faults.swap_remove(0).into_inner())
     }
 }
 
 impl Config {
-    /// What the API would say in the `warning` of each declared policy.
+    /// Returns the warnings about the declared policies, like those in the `warning` field of the API.
     pub(super) fn policy_warnings(&self) -> impl Iterator<Item = String> {
         self.policies.iter().flat_map(|(pattern, TopicPolicy { settings, .. })| {
             let retention = settings.retention.applied_to(self.retention());
-            let is_log_idle = matches!(settings.presence_log, Some(Some(_)))
-                && !settings.presence.unwrap_or(!self.presence.is_empty());
+            let has_presence = settings.presence.unwrap_or(!self.presence.is_empty());
+            let is_log_idle = matches!(settings.presence_log, Some(Some(_))) && !has_presence;
             let warnings = [
                 pattern.wildcard_warning(),
                 retention.age_warning(self.retention(), settings.expiry.unwrap_or_default(), "max-age"),
@@ -76,28 +82,32 @@ impl Config {
     }
 }
 
-/// Whether a table has a colon outside of quotes, and no equals sign.
+/// Whether a table looks like JSON rather than TOML: outside of quotes, it has a colon but no equals sign.
 fn is_meant_as_json(text: &str) -> bool {
     let unquoted: String = text.split(['"', '\'']).step_by(2).collect();
     text.starts_with('{') && unquoted.contains(':') && !unquoted.contains('=')
 }
 
 /// # Errors
-/// The first fault of each policy that has one.
+/// The first error in each invalid policy.
 pub(super) fn parse(table: &DeTable<'_>) -> Result<DeclaredPolicies, Vec<Fault>> {
-    let (mut policies, mut faults) = (DeclaredPolicies::new(), Vec::new());
+    let mut policies = DeclaredPolicies::new();
+    let mut faults = Vec::new();
     for (index, (name, settings)) in table.iter().enumerate() {
         let pattern = match index {
             POLICIES_MAX => Err(format!("is one too many: a cluster has at most {POLICIES_MAX} policies")),
             _ => pattern(name.get_ref()),
         };
         match (pattern.map_err(|reason| Spanned::new(name.span(), reason)), policy(settings)) {
-            (Ok(pattern), Ok(policy)) => policies.extend([(pattern, policy)]),
+            (Ok(pattern), Ok(policy)) => {
+                policies.insert(pattern, policy);
+            }
             (Err(reason), _) | (_, Err(reason)) => {
                 faults.push(Spanned::new(reason.span(), InvalidText::new(name.get_ref(), reason.into_inner())));
             }
         }
     }
+
     if faults.is_empty() { Ok(policies) } else { Err(faults) }
 }
 
@@ -125,16 +135,18 @@ fn set(TopicPolicy { settings, auto_create }: &mut TopicPolicy, key: &str, value
         "max-bytes" => settings.retention.max_bytes = Some(entry.parse::<Size>()?.bytes()),
         "max-age" => settings.retention.max_age_seconds = Some(entry.read(SECONDS, seconds)?),
         "presence" => settings.presence = Some(entry.switch()?),
-        "presence-log" => settings.presence_log = Some(Some(entry.read("a topic", |it| TopicName::parse(it).ok())?)),
+        "presence-log" => {
+            settings.presence_log = Some(Some(entry.read("a topic", |name| TopicName::parse(name).ok())?));
+        }
         "expire-after" => settings.expiry = Some(entry.read("`never`, or a duration from 1s, such as 7d", expiry)?),
         "end-after" => settings.end.after_seconds = Some(entry.read("`never`, or a duration from 1s to 1d", end)?),
         "end-permission" => settings.end.permission = Some(entry.read("`publish` or `manage`", permission)?),
-        _ => return Err(format!("has the unknown key `{}`: {}", stray(key), advice(key))),
+        _ => return Err(format!("has the unknown key `{}`: {}", stray(key), unknown_key_advice(key))),
     }
     Ok(())
 }
 
-fn advice(key: &str) -> String {
+fn unknown_key_advice(key: &str) -> String {
     if SETTINGS.iter().any(|setting| setting.name() == key) {
         return "the settings of the node must stand before the first policy".to_owned();
     }
@@ -144,7 +156,7 @@ fn advice(key: &str) -> String {
     }
 }
 
-/// A line of a policy.
+/// One key of a policy, with its value.
 struct Entry<'a> {
     key: &'a str,
     value: &'a DeValue<'a>,
@@ -179,10 +191,13 @@ fn expiry(text: &str) -> Option<Expiry> {
     }
 }
 
+/// Parses the value of `end-after` into seconds. Returns `Some(None)` for `never`, and `None` for an invalid value.
 fn end(text: &str) -> Option<Option<u32>> {
     match expiry(text)? {
         Expiry::Never => Some(None),
-        Expiry::AfterSeconds(after) => after.try_into().ok().filter(|it| *it <= Ending::AFTER_SECONDS_MAX).map(Some),
+        Expiry::AfterSeconds(after) => {
+            after.try_into().ok().filter(|after| *after <= Ending::AFTER_SECONDS_MAX).map(Some)
+        }
     }
 }
 

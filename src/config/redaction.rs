@@ -6,7 +6,7 @@ use super::inputs::is_pem;
 use super::{Kind, Setting};
 use crate::text::{HIDDEN, SecretUrl, is_file_name};
 
-/// A text without the user, password, query and fragment that it has if it is a URL. Nothing is left of PEM.
+/// Hides the user, password, query and fragment of a URL, and all of a PEM text. Other text is returned unchanged.
 pub(crate) fn redacted(text: &str) -> String {
     if is_pem(text) {
         return HIDDEN.to_owned();
@@ -14,9 +14,10 @@ pub(crate) fn redacted(text: &str) -> String {
     if text.contains("://") { SecretUrl::new(text).to_string() } else { text.to_owned() }
 }
 
-/// What to show of a text that stands where a name belongs: it may be a secret in the wrong place.
+/// Redacts an unknown key or an unexpected argument, which may be a misplaced secret. Only text that looks harmless is
+/// shown.
 pub(crate) fn stray(text: &str) -> String {
-    // The shortest secret is that of the cluster. One of tokens is longer than any name.
+    // A cluster secret has at least 16 bytes, and a token secret at least 32.
     const SECRET_BYTES_MIN: usize = 16;
     const NAME_BYTES_MAX: usize = 31;
 
@@ -28,31 +29,34 @@ pub(crate) fn stray(text: &str) -> String {
     if is_shown { redacted(text) } else { HIDDEN.to_owned() }
 }
 
-/// What to show of a valid value.
+/// Redacts a valid value of a setting for display.
 pub(super) fn valid(setting: &Setting, text: &str) -> String {
     let may_be_secret = setting.content_variable().is_some() && !is_file_name(text.as_ref());
     if may_be_secret { SecretUrl::new(text).only_scheme() } else { redacted(text) }
 }
 
-/// What to show of an invalid value. `is_split`: it may be a piece of a password with a comma.
+/// Redacts an invalid value for an error message. `is_split` means that `text` may be a fragment of a URL that was
+/// split at a comma in its password.
 pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
     let is_url = matches!(setting.kind, Kind::One("URL") | Kind::Many("URL" | "ORIGIN"));
     // The path of a webhook is often its secret.
-    if setting.field == "webhook_url" && text.contains(['/', ':']) || is_url && is_split {
+    let has_secret_path = setting.field == "webhook_url" && text.contains(['/', ':']);
+    if has_secret_path || (is_url && is_split) {
         return SecretUrl::new(text).only_scheme();
     }
+
     match setting.kind {
         _ if is_url => SecretUrl::new(text).to_string(),
-        // A header with its value.
+        // This may be a whole header, including a secret value.
         Kind::One("NAME") | Kind::Many("NAME") if text.contains([':', ' ']) => HIDDEN.to_owned(),
-        // A switch takes the argument after it.
+        // A switch consumes the argument that follows it, which may be a misplaced secret.
         Kind::One("NAME") | Kind::Many("NAME") | Kind::Switch => stray(text),
         Kind::One(_) | Kind::Many(_) => valid(setting, text),
     }
 }
 
-/// Why a text is no http or https URL, for those who can't see it.
-pub(super) fn fault(text: &str) -> Option<String> {
+/// Explains why `text` is not a valid http or https URL, for error messages in which the URL itself is hidden.
+pub(super) fn url_problem(text: &str) -> Option<String> {
     let fault = match Url::parse(text) {
         _ if !text.starts_with("http://") && !text.starts_with("https://") => {
             "it doesn't start with http:// or https://"

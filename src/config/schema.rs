@@ -63,8 +63,8 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.field == field).expect("each field has a row")
     }
 
-    /// Whether it gives a node its place: its addresses, its own files, or its cluster.
-    pub(super) fn places_node(&self) -> bool {
+    /// Whether the setting determines a node's addresses, the files that it writes, or its cluster.
+    pub(super) fn is_node_specific(&self) -> bool {
         const ADDRESSES: [&str; 5] = ["listen", "peer_listen", "metrics_listen", "advertise", "advertise_peer"];
         const FILES: [&str; 3] = ["data_dir", "admin_socket", "ready_file"];
         ADDRESSES.contains(&self.field) || FILES.contains(&self.field) || self.group == "Cluster"
@@ -118,7 +118,8 @@ macro_rules! settings {
         impl $name {
             /// Parses all values. Adds the invalid ones to `errors`.
             pub(super) fn read(sources: Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
-                // One pattern: with a `?` for each field, the code that drops the others grows with the square of their number.
+                // Match all fields in one pattern. With a `?` for each field, the generated drop code would grow
+                // quadratically with the number of fields.
                 let ($($(Some($field),)+)+) = ($($(
                     sources.read(Setting::of(stringify!($field))).map_err(|error| errors.push(error)).ok(),
                 )+)+) else {

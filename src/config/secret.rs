@@ -32,7 +32,7 @@ pub enum SecretError {
     )]
     Short {
         path: PathBuf,
-        /// Without surrounding whitespace.
+        /// The length of the secret without surrounding whitespace.
         len_bytes: usize,
     },
     /// Longer than [`ClusterSecret::LEN_BYTES_MAX`]: it must be the wrong file.
@@ -41,18 +41,18 @@ pub enum SecretError {
 }
 
 impl ClusterSecret {
-    /// 128 bits if they are random, which can't be guessed.
+    /// The minimum length. Sixteen random bytes (128 bits) can't be guessed.
     pub const LEN_BYTES_MIN: usize = 16;
 
-    /// Longer than any key: a larger file must be the wrong one.
+    /// The maximum length. A larger file is almost certainly the wrong file.
     pub const LEN_BYTES_MAX: usize = 4096;
 
     /// Reads a secret without surrounding whitespace, since editors add a line feed. If every user of the machine can read
     /// the file, logs a warning but uses it: it may be on a mount whose permissions can't be changed.
     ///
     /// # Errors
-    /// The file can't be read, or the secret is too short, too long, a key or a reference. Whether a placeholder will do is
-    /// left to the node.
+    /// The file can't be read, or its content is too short, too long, a public key or an unresolved reference to a
+    /// vault. Placeholders are accepted here, since the node's settings decide whether they are allowed.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         Self::from_input(&Input::file(path), Placeholders::Allowed)
     }
@@ -60,10 +60,11 @@ impl ClusterSecret {
     pub(super) fn from_input(input: &Input, placeholders: Placeholders) -> Result<Self, SecretError> {
         let unreadable = |source| SecretError::Unreadable { path: input.name(), source };
         let bytes = input.read().map_err(unreadable)?;
-        let file = input.path().map(fs::metadata).transpose().map_err(unreadable)?;
+        let metadata = input.path().map(fs::metadata).transpose().map_err(unreadable)?;
         if bytes.len() > Self::LEN_BYTES_MAX {
             return Err(SecretError::Long { path: input.name() });
         }
+
         let secret = Self(bytes.trim_ascii().to_vec());
         if secret.0.len() < Self::LEN_BYTES_MIN {
             return Err(SecretError::Short { path: input.name(), len_bytes: secret.0.len() });
@@ -71,7 +72,8 @@ impl ClusterSecret {
         if let Some(public) = PublicText::refused(&secret.0, placeholders) {
             return Err(unreadable(public.into()));
         }
-        if file.is_some_and(|file| is_exposed(file.permissions().mode())) {
+
+        if metadata.is_some_and(|metadata| is_exposed(metadata.permissions().mode())) {
             warn!(file = %input, "the cluster secret is readable by every user of this machine: run chmod o-rwx on the file");
         }
         Ok(secret)

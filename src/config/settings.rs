@@ -228,8 +228,8 @@ settings! {
         peer_tls_ca: Option<Input> = Unset("none");
     }
     "Data" => {
-        // In the working directory, as etcd and Prometheus have it: the data is easy to find and delete, and two directories
-        // are two brokers. A service file names a path anyway.
+        // As in etcd and Prometheus, the default is in the working directory. The data is then easy to find and delete,
+        // and brokers started in different directories don't share it. Services set an explicit path.
         /// Directory for the data of this node. The node creates it if necessary.
         data_dir: PathBuf = Value("./repl-data");
         /// Write a checkpoint whenever the Raft log has grown by this size. A checkpoint saves recent changes to the
@@ -386,16 +386,17 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The port of a `--join` address without one.
+    /// The default port of a `--join` address.
     pub(crate) const PEER_PORT: u16 = 7376;
 
-    /// For [`logging::init`](crate::logging::init). The log belongs to the process, so a server doesn't set it up.
+    /// The format to pass to [`logging::init`](crate::logging::init). Logging is global to the process, so a server
+    /// doesn't set it up.
     #[must_use]
     pub fn log_format(&self) -> LogFormat {
         self.log_format
     }
 
-    /// For [`logging::init`](crate::logging::init), as [`Self::log_format`].
+    /// The filter to pass to [`logging::init`](crate::logging::init).
     #[must_use]
     pub fn log_level(&self) -> &str {
         &self.log_level
@@ -475,17 +476,18 @@ impl Config {
         self.has_keys() || !self.anonymous_subscribe.is_empty() || !self.anonymous_publish.is_empty()
     }
 
-    /// Whether keys or the application guard the API. If other machines can reach the Mercure hub, the rest of the API requires
-    /// tokens too, even if it has no token keys.
+    /// Whether the API is protected by token keys or forward auth. If other machines can reach the Mercure hub, the
+    /// rest of the API requires tokens too, even if it has no token keys.
     pub(super) fn has_keys(&self) -> bool {
         !self.token_key_file.is_empty()
             || !self.token_secret_file.is_empty()
             || self.token_jwks_url.is_some()
             || self.auth_url.is_some()
-            || self.is_mercure_enabled() && self.is_exposed()
+            || (self.is_mercure_enabled() && self.is_exposed())
     }
 
-    /// Whether other machines reach the clients' port, and aren't all trusted.
+    /// Whether other machines can reach the client port, and the operator hasn't declared them trusted with
+    /// `--insecure`.
     pub(super) fn is_exposed(&self) -> bool {
         !is_loopback(self.listen.ip()) && !self.insecure
     }
@@ -505,8 +507,8 @@ pub(super) fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// The address at which to reach a listener bound to `bound`: loopback if that is 0.0.0.0 or `[::]`. Only reachable
-/// from this machine, so [`super::check`] asks nodes of a cluster for `--advertise`.
+/// Returns an address at which to reach a listener bound to `bound`, replacing 0.0.0.0 or `[::]` with loopback. Other
+/// machines can't use loopback, so [`super::check`] then requires `--advertise` in a cluster.
 #[must_use]
 pub fn reachable(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {

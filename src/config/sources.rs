@@ -15,14 +15,14 @@ pub enum Origin {
     Environment,
     File {
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     Default,
 }
 
 impl Origin {
-    /// The setting as it was written there, for error messages.
+    /// Names the setting as it is spelt in this source, for error messages.
     #[must_use]
     pub fn name(&self, setting: &Setting) -> String {
         match self {
@@ -38,13 +38,13 @@ impl Origin {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sources {
     texts: BTreeMap<&'static str, (Origin, Vec<String>)>,
-    /// The variables that hold the content of a setting's file. Its text is `***` then.
+    /// File contents that were given in environment variables. For these settings, `texts` holds only `***`.
     contents: BTreeMap<&'static str, Input>,
-    /// The variables that count as absent: the field of each one's setting, and its name.
+    /// The variables that are treated as unset, each as the setting's field, the variable's name and the reason.
     ignored: Vec<(&'static str, String, Ignored)>,
 }
 
-/// Without the texts, which may have secrets.
+/// Omits the values, which may contain secrets.
 impl fmt::Debug for Sources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.texts.iter().map(|(field, (origin, _))| (field, origin))).finish()
@@ -54,9 +54,10 @@ impl fmt::Debug for Sources {
 /// Why a variable counts as absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ignored {
-    /// Unit files and compose files can omit a variable in no other way.
+    /// The value is empty, which is how systemd units and Compose files leave a setting unset.
     Empty,
-    /// Its name begins with a byte-order mark, as the first of a file may. Honouring it could move a node off its data.
+    /// The name begins with an invisible character, usually the byte-order mark of an `.env` file. Honouring the
+    /// variable could switch an existing node to another data directory.
     Misnamed,
 }
 
@@ -89,11 +90,11 @@ impl Sources {
     /// Like [`Self::values`], without secrets.
     pub(crate) fn shown(&self, setting: &Setting) -> Vec<String> {
         let shown: Vec<_> = self.values(setting).iter().map(|value| redaction::valid(setting, value)).collect();
-        // The other items may be pieces of a secret with commas.
+        // If one item is hidden, hide all of them: they may be fragments of a secret that contains commas.
         if shown.iter().any(|value| value == HIDDEN) { vec![HIDDEN.to_owned()] } else { shown }
     }
 
-    /// The setting as it was written, for messages.
+    /// Names the flag, variable or line that set the setting, for messages.
     pub(crate) fn name(&self, setting: &Setting) -> String {
         self.content(setting).map_or_else(|| self.origin(setting).name(setting), ToString::to_string)
     }
@@ -115,21 +116,24 @@ impl Sources {
         }
     }
 
-    pub(super) fn add_ignored(&mut self, setting: &Setting, variable: String, why: Ignored) {
-        self.ignored.push((setting.field, variable, why));
+    pub(super) fn add_ignored(&mut self, setting: &Setting, variable: String, reason: Ignored) {
+        self.ignored.push((setting.field, variable, reason));
     }
 
     pub(super) fn ignored(&self) -> &[(&'static str, String, Ignored)] {
         &self.ignored
     }
 
+    /// Discards the values that the configuration file has for the settings that `is_ignored` selects.
     pub(super) fn ignore_in_file(&mut self, is_ignored: impl Fn(&Setting) -> bool) {
-        self.texts
-            .retain(|field, (origin, _)| !(matches!(origin, Origin::File { .. }) && is_ignored(Setting::of(field))));
+        self.texts.retain(|field, (origin, _)| {
+            let is_from_file = matches!(origin, Origin::File { .. });
+            !(is_from_file && is_ignored(Setting::of(field)))
+        });
     }
 
     pub(super) fn read<V: Value>(&self, setting: &Setting) -> Result<V, ConfigError> {
-        if let Some(value) = self.content(setting).and_then(V::of_content) {
+        if let Some(value) = self.content(setting).and_then(V::from_content) {
             return Ok(value);
         }
         V::read(setting, &self.texts(setting)).map_err(|error| self.invalid_value(setting, &error.text, error.reason))
@@ -143,28 +147,36 @@ impl Sources {
         if has_comment && self.origin(setting) == Origin::Environment && setting.field != "policies" {
             return Some("has a `#` comment, which counts as a part of its value: move the comment to its own line");
         }
+
         let Kind::Many(item) = setting.kind else { return None };
         let has_quotes = values.iter().any(|value| value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']));
         // In other kinds of lists, brackets may enclose an IPv6 address.
         let has_brackets =
             matches!(item, "PATTERN" | "TEXT") && values.first()?.starts_with('[') && values.last()?.ends_with(']');
-        (has_quotes || has_brackets)
-            .then_some("has brackets or quotes, which count as a part of its values: write the list as a,b")
+        if has_quotes || has_brackets {
+            return Some("has brackets or quotes, which count as a part of its values: write the list as a,b");
+        }
+        None
     }
 
     /// The error for a value that another module rejects, such as an invalid log filter.
     #[must_use]
-    pub fn invalid_value(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
+    pub fn invalid_value(&self, setting: &Setting, text: &str, mut reason: String) -> ConfigError {
         let is_split = self.texts(setting).iter().any(|whole| whole.contains('@') && whole.contains(text));
         let shown = redaction::invalid(setting, text, is_split);
+
         let is_hidden_url = shown != text && matches!(setting.kind, Kind::One("URL") | Kind::Many("URL"));
-        let reason = match redaction::fault(text).filter(|_| is_hidden_url) {
-            Some(fault) => format!("{reason}: {fault}"),
-            None => reason,
-        };
+        if is_hidden_url && let Some(problem) = redaction::url_problem(text) {
+            reason = format!("{reason}: {problem}");
+        }
         let remark = Lookalike::remark(text);
-        let mut reason = if reason.ends_with(&remark) { reason } else { reason + &remark };
-        reason.extend(self.literal_syntax(setting).map(|mistake| format!("; the setting {mistake}")));
+        if !reason.ends_with(&remark) {
+            reason += &remark;
+        }
+        if let Some(mistake) = self.literal_syntax(setting) {
+            reason = format!("{reason}; the setting {mistake}");
+        }
+
         ConfigError::Value { name: self.name(setting), text: shown, reason }
     }
 }

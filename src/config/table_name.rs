@@ -2,12 +2,13 @@
 
 use super::value::ParseValue;
 
-/// The name of a table, with or without its schema. It needs no escapes, so it can stand in a statement.
+/// The name of a table, with or without its schema. It has no characters that need escaping, so it is safe to
+/// interpolate into SQL.
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
 pub(crate) struct TableName(String);
 
 impl TableName {
-    /// PostgreSQL cuts names after 63 bytes. The rest is for a suffix.
+    /// PostgreSQL truncates identifiers to 63 bytes. This limit leaves room for a suffix such as `_cluster`.
     const PART_BYTES_MAX: usize = 55;
 
     /// The name as SQL, with a suffix: `"app"."outbox_cluster"`.

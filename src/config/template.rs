@@ -50,6 +50,7 @@ fn value(setting: &Setting) -> String {
     }
 }
 
+/// Wraps `text` into TOML comment lines of at most [`WIDTH`] characters.
 fn comment(text: &str) -> String {
     let mut lines = vec!["#".to_owned()];
     for word in text.split_whitespace() {

@@ -25,7 +25,7 @@ fn try_load(file: &str, args: &str) -> Result<Config, String> {
     Config::load(flags, environment).map_err(|error| error.to_string().replace(path_text, "repl.toml"))
 }
 
-/// The values alone, wherever they came from.
+/// Loads the settings and discards their origins, so that only values are compared.
 fn settings(file: &str, args: &str) -> Config {
     Config { sources: Sources::default(), ..try_load(file, args).expect(args) }
 }
@@ -390,7 +390,7 @@ fn an_unreachable_node_can_not_join_another_machine() {
          --cluster-secret-file or a certificate, and set --peer-listen to an address that the others reach",
     );
     assert!(try_load("", "--join=127.0.0.1,localhost:1,[::1]").is_ok());
-    // Through a tunnel, say.
+    // The advertised address may lead to loopback through a tunnel.
     assert!(try_load("", "--join=node1 --advertise-peer=node2").is_ok());
 }
 

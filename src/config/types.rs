@@ -50,7 +50,7 @@ impl ParseValue for SocketAddr {
     const EXPECTED: &str = "an IP address and a port, such as 127.0.0.1:7375, 0.0.0.0:7375 or [::1]:7375";
 
     fn parse(text: &str) -> Option<Self> {
-        // The only host name that needs no DNS.
+        // `localhost` is accepted because it is the only host name that needs no DNS lookup.
         match text.strip_prefix("localhost:") {
             Some(port) => format!("127.0.0.1:{port}").parse().ok(),
             None => text.parse().ok(),
@@ -79,6 +79,10 @@ impl ParseValue for Duration {
     const EXPECTED: &str = "a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m";
 
     fn parse(text: &str) -> Option<Self> {
+        if text.is_empty() {
+            return None;
+        }
+
         let mut rest = text;
         let mut total_ms = 0_u64;
         while !rest.is_empty() {
@@ -86,6 +90,7 @@ impl ParseValue for Duration {
             let (number, from_unit) = rest.split_at(unit_at);
             let number_at = from_unit.find(|character: char| character.is_ascii_digit()).unwrap_or(from_unit.len());
             let (unit, after) = from_unit.split_at(number_at);
+
             let unit_ms = match unit {
                 "ms" => 1,
                 "s" => 1_000,
@@ -97,7 +102,7 @@ impl ParseValue for Duration {
             total_ms = total_ms.checked_add(number.parse::<u64>().ok()?.checked_mul(unit_ms)?)?;
             rest = after;
         }
-        (!text.is_empty()).then(|| Self::from_millis(total_ms))
+        Some(Self::from_millis(total_ms))
     }
 }
 
@@ -138,7 +143,7 @@ impl ParseValue for Size {
             "kib" => 1 << 10,
             "mib" => 1 << 20,
             "gib" => 1 << 30,
-            // "64K" is 64,000 to some and 65,536 to others.
+            // A unit such as `K` is ambiguous: it could mean 1,000 or 1,024.
             _ => return None,
         };
         number.parse::<u64>().ok()?.checked_mul(unit).map(Self)

@@ -22,8 +22,9 @@ pub(super) trait Value: Sized {
     /// The first invalid text.
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText>;
 
-    /// The value if a variable holds the content of the setting's file. `None` for other types of settings.
-    fn of_content(_: &Input) -> Option<Self> {
+    /// Builds the value from a variable that holds the content of the setting's file. Returns `None` if the setting
+    /// doesn't name a file.
+    fn from_content(_: &Input) -> Option<Self> {
         None
     }
 }
@@ -43,16 +44,17 @@ impl InvalidText {
 /// Parses one text, and checks it against the bounds of its setting.
 fn parse<T: ParseValue>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
     let value = T::parse(text).ok_or_else(|| InvalidText::new(text, format!("is not {}", T::EXPECTED)))?;
+
     let bound = |bound: Option<&str>| bound.map(|text| T::parse(text).expect("the bounds in the table are valid"));
-    if let (Some(text_of_min), Some(min)) = (setting.min, bound(setting.min))
+    if let (Some(min_text), Some(min)) = (setting.min, bound(setting.min))
         && value < min
     {
-        return Err(InvalidText::new(text, format!("is too small: the minimum is {text_of_min}")));
+        return Err(InvalidText::new(text, format!("is too small: the minimum is {min_text}")));
     }
-    if let (Some(text_of_max), Some(max)) = (setting.max, bound(setting.max))
+    if let (Some(max_text), Some(max)) = (setting.max, bound(setting.max))
         && value > max
     {
-        return Err(InvalidText::new(text, format!("is too large: the maximum is {text_of_max}")));
+        return Err(InvalidText::new(text, format!("is too large: the maximum is {max_text}")));
     }
     Ok(value)
 }
@@ -104,7 +106,7 @@ impl Value for bool {
     }
 }
 
-/// The value of a switch, in any case: Python and Ansible write `True`.
+/// Parses a boolean, ignoring case, since Python and Ansible write `True`.
 pub(crate) fn switch(text: &str) -> Option<bool> {
     match &*text.to_ascii_lowercase() {
         "true" | "1" => Some(true),
