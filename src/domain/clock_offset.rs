@@ -12,7 +12,7 @@ use super::Timestamp;
 pub struct ClockOffset(i64);
 
 impl ClockOffset {
-    /// Smaller differences don't matter. NTP keeps them much closer.
+    /// The largest offset that is not reported as clock skew. NTP keeps clocks much closer than this.
     pub const TOLERANCE: Duration = Duration::from_secs(10);
 
     #[must_use]
@@ -37,7 +37,7 @@ impl ClockOffset {
     }
 }
 
-/// Such as `2h 30m ahead of cluster time`.
+/// Formats the offset like `2h 30m ahead of cluster time`.
 impl fmt::Display for ClockOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = SignedDuration::from_secs(self.0.saturating_abs().saturating_add(500) / 1_000);

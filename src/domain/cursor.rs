@@ -13,7 +13,7 @@ use super::Position;
 pub struct Epoch([u8; Epoch::LEN]);
 
 impl Epoch {
-    /// In characters. With 32^8 values, two clusters practically never have the same one.
+    /// The length in characters. With 32^8 values, two clusters practically never have the same epoch.
     pub const LEN: usize = 8;
 
     /// Crockford's base 32, in lower case: no letter looks like a digit.
@@ -35,7 +35,7 @@ impl Epoch {
         bytes.iter().all(|byte| Self::ALPHABET.contains(byte)).then_some(Self(bytes))
     }
 
-    /// The 40 bits that it was made from.
+    /// Returns the 40 bits that [`Self::from_seed`] took from the seed.
     pub(crate) fn bits(self) -> u64 {
         let digit = |letter: &u8| Self::ALPHABET.partition_point(|other| other < letter) as u64;
         self.0.iter().rev().fold(0, |bits, letter| bits << 5 | digit(letter))
@@ -68,7 +68,7 @@ pub struct Cursor {
 pub struct CursorError;
 
 impl Cursor {
-    /// Stands for an id that isn't a cursor, such as that of another server. It belongs to no history.
+    /// Represents an event id that isn't a cursor, such as an id from another server. Its epoch matches no cluster.
     pub const UNKNOWN: Self = Self { epoch: Epoch([b'0'; Epoch::LEN]), position: Position::ZERO };
 
     /// # Errors
@@ -76,6 +76,7 @@ impl Cursor {
     pub fn parse(text: &str) -> Result<Self, CursorError> {
         let (epoch, position) = text.split_once('-').ok_or(CursorError)?;
         let epoch = Epoch::parse(epoch).ok_or(CursorError)?;
+
         // `u64::from_str` also accepts a sign and leading zeros. Then a position would have several text forms.
         if position.is_empty() || !position.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(CursorError);
@@ -83,6 +84,7 @@ impl Cursor {
         if position.len() > 1 && position.starts_with('0') {
             return Err(CursorError);
         }
+
         let position = position.parse().map_err(|_| CursorError)?;
         Ok(Self { epoch, position: Position::new(position) })
     }

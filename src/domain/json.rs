@@ -44,8 +44,12 @@ impl JsonText {
 
     fn from_valid(text: &str) -> Result<Self, JsonError> {
         let mut compact = String::with_capacity(text.len());
-        let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
-        let mut kept_from = 0;
+        let mut depth = 0_usize;
+        let mut in_string = false;
+        let mut escaped = false;
+        // The start of the text that has not been copied to `compact` yet.
+        let mut uncopied_from = 0;
+
         for (at, byte) in text.bytes().enumerate() {
             if in_string {
                 match byte {
@@ -56,6 +60,7 @@ impl JsonText {
                 }
                 continue;
             }
+
             match byte {
                 b'"' => in_string = true,
                 b'{' | b'[' => {
@@ -66,13 +71,14 @@ impl JsonText {
                 }
                 b'}' | b']' => depth -= 1,
                 b' ' | b'\t' | b'\n' | b'\r' => {
-                    compact.push_str(text.get(kept_from..at).expect("ASCII whitespace ends a character"));
-                    kept_from = at + 1;
+                    compact.push_str(text.get(uncopied_from..at).expect("ASCII whitespace ends a character"));
+                    uncopied_from = at + 1;
                 }
                 _ => {}
             }
         }
-        compact.push_str(text.get(kept_from..).expect("ASCII whitespace ends a character"));
+
+        compact.push_str(text.get(uncopied_from..).expect("ASCII whitespace ends a character"));
         Ok(Self(compact.into()))
     }
 
@@ -92,7 +98,8 @@ impl fmt::Debug for JsonText {
 /// The text of a parser's error. Leaves out "line 1", which would be misleading for a line of a larger document.
 #[must_use]
 pub fn json_error(error: &serde_json::Error) -> String {
-    let (line, column) = (error.line(), error.column());
+    let line = error.line();
+    let column = error.column();
     let location = if line > 1 { format!(" (line {line}, column {column})") } else { format!(" (column {column})") };
     error.to_string().replace(&format!(" at line {line} column {column}"), &location)
 }

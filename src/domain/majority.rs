@@ -1,6 +1,6 @@
 //! The size of a quorum.
 
-/// How many of so many voters are a majority.
+/// The smallest majority of `voters` nodes.
 pub(crate) const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

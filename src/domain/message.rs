@@ -21,10 +21,10 @@ pub enum EventTypeError {
     /// Empty or too long.
     #[error("a type must be 1 to {} bytes long", EventType::LEN_BYTES_MAX)]
     Length,
-    /// Unicode category Cc.
+    /// The text contains a character of the Unicode category Cc.
     #[error("a type must not contain control characters")]
     ControlCharacter,
-    /// For events of the broker itself.
+    /// The prefix `repl.` is reserved for the broker's own events.
     #[error("types that start with `repl.` are reserved")]
     Reserved,
     /// Events that an `EventSource` dispatches itself: pages would mistake a message for a lost connection.
@@ -91,18 +91,18 @@ pub enum HeadersError {
 }
 
 impl Headers {
-    /// In a final message, it says why the topic has ended before its writer was done.
+    /// The header of a final message that says why the topic ended before its writer had finished.
     const CUT: &str = "repl.end";
 
-    /// The subject of the publisher's token, on topics where nodes add it.
+    /// The header that holds the subject of the publisher's token, on topics that identify senders.
     const SENDER: &str = "repl.sender";
 
-    /// Whether they name a sender, in any spelling.
+    /// Whether the sender header is present. Its name is compared without regard to case.
     pub(crate) fn has_sender(&self) -> bool {
         self.to_map().keys().any(|name| name.eq_ignore_ascii_case(Self::SENDER))
     }
 
-    /// These headers with this sender, in place of any that they name.
+    /// Returns a copy in which the sender header is set to `subject`, or removed if `subject` is `None`.
     pub(crate) fn with_sender(&self, subject: Option<&str>) -> Self {
         let mut text = self.as_str().to_owned();
         if self.has_sender() {
@@ -110,6 +110,7 @@ impl Headers {
             others.retain(|name, _| !name.eq_ignore_ascii_case(Self::SENDER));
             text = serde_json::json!(others).to_string();
         }
+
         if let Some(subject) = subject {
             let comma = if text == "{}" { "" } else { "," };
             text.insert_str(text.len() - 1, &format!(r#"{comma}"{}":{}"#, Self::SENDER, serde_json::json!(subject)));
@@ -121,7 +122,7 @@ impl Headers {
         serde_json::from_str(self.as_str()).unwrap_or_default()
     }
 
-    /// The headers of a final message that cuts its topic short.
+    /// Returns the headers of a final message that ends its topic before the writer has finished.
     pub(crate) fn for_cut(reason: &str) -> Self {
         Self(JsonText::parse(&serde_json::json!({ Self::CUT: reason }).to_string()).expect("an object"))
     }
@@ -132,9 +133,11 @@ impl Headers {
     }
 
     pub(crate) fn part(&self) -> Option<Part> {
-        // Most messages are none, and their headers need no parsing.
-        let headers = self.as_str().contains(Part::HEADER).then(|| self.to_map())?;
-        Part::parse(headers.get(Part::HEADER)?)
+        // Most messages are not parts of a larger event, so avoid parsing their headers.
+        if !self.as_str().contains(Part::HEADER) {
+            return None;
+        }
+        Part::parse(self.to_map().get(Part::HEADER)?)
     }
 
     /// The headers of the message that records a presence join or leave in the Mercure hub's topic.
@@ -144,7 +147,11 @@ impl Headers {
 
     /// The inverse of [`Self::for_presence_change`]. `None` for other headers.
     pub(crate) fn presence_change(&self) -> Option<bool> {
-        matches!(self.as_str(), JOINED | LEFT).then(|| self.as_str() == JOINED)
+        match self.as_str() {
+            JOINED => Some(true),
+            LEFT => Some(false),
+            _ => None,
+        }
     }
 
     /// # Errors
@@ -180,7 +187,7 @@ impl IdempotencyKey {
     pub const LEN_BYTES_MAX: usize = 255;
 
     /// Longer keys are stored as a hash, which bounds the memory that each takes.
-    const KEPT_BYTES_MAX: usize = 48;
+    const UNHASHED_BYTES_MAX: usize = 48;
 
     /// # Errors
     /// Empty, too long, or a control character.
@@ -201,10 +208,13 @@ impl IdempotencyKey {
         (Self(Box::default()), Fingerprint([0; 16]))
     }
 
-    /// The key to store in place of this one, if it is long or has a scope: a hash of both.
+    /// Returns a hash of the scope and the key, to be stored instead of the key. Returns `None` for a short key without
+    /// a scope, which is stored as it is.
     pub(crate) fn derived(&self, scope: Option<&KeyScope>) -> Option<Self> {
-        let hash = || hex_hash(&[scope.map_or("", KeyScope::as_str), self.as_str()], 16);
-        (scope.is_some() || self.0.len() > Self::KEPT_BYTES_MAX).then(|| Self(hash()))
+        if scope.is_none() && self.0.len() <= Self::UNHASHED_BYTES_MAX {
+            return None;
+        }
+        Some(Self(hex_hash(&[scope.map_or("", KeyScope::as_str), self.as_str()], 16)))
     }
 }
 
@@ -214,7 +224,7 @@ impl IdempotencyKey {
 pub(crate) struct KeyScope(Box<str>);
 
 impl KeyScope {
-    /// The scope of those who have these rights, in any order.
+    /// The scope that all publishers with the same set of permissions share.
     pub(crate) fn of_rights<'a>(rights: impl Iterator<Item = &'a str>) -> Self {
         let mut rights: Vec<_> = rights.collect();
         rights.sort_unstable();
@@ -231,11 +241,13 @@ impl KeyScope {
     }
 }
 
-/// The first bytes of the SHA-256 of some lines.
+/// Returns the first `len_bytes` of the SHA-256 of the joined lines, in hexadecimal.
 fn hex_hash(lines: &[&str], len_bytes: usize) -> Box<str> {
     let mut hex = String::with_capacity(2 * len_bytes);
-    // Writing to a `String` can't fail.
-    Sha256::digest(lines.join("\n")).iter().take(len_bytes).for_each(|byte| _ = write!(hex, "{byte:02x}"));
+    for byte in Sha256::digest(lines.join("\n")).iter().take(len_bytes) {
+        // Writing to a `String` can't fail.
+        let _ = write!(hex, "{byte:02x}");
+    }
     hex.into()
 }
 
@@ -249,7 +261,7 @@ pub struct Fingerprint([u8; 16]);
 #[serde(from = "NewMessageFields")]
 pub struct NewMessage {
     pub value: JsonText,
-    /// `{}` if there are none.
+    /// The publisher's headers, or `{}` if there are none.
     pub headers: Headers,
     pub kind: Option<EventType>,
     /// Whether it is the final message, which closes its topic.
@@ -304,6 +316,7 @@ impl Fingerprint {
         if end {
             hash.update("\nend");
         }
+
         let digest = hash.finalize();
         let mut fingerprint = [0; 16];
         fingerprint.iter_mut().zip(digest.iter()).for_each(|(to, from)| *to = *from);
@@ -311,7 +324,7 @@ impl Fingerprint {
     }
 }
 
-/// The fields of a message that is not stored yet, as they are encoded.
+/// The serialized form of a [`NewMessage`].
 #[derive(Deserialize)]
 struct NewMessageFields {
     value: JsonText,
@@ -379,7 +392,7 @@ pub struct Message {
     /// The leader's clock when the message was proposed. Never earlier than for the previous message.
     pub created_at: Timestamp,
     pub value: JsonText,
-    /// `{}` if there are none.
+    /// The message's headers, or `{}` if there are none.
     pub headers: Headers,
     pub kind: Option<EventType>,
     /// Whether it is the final message, which closes its topic.
@@ -402,6 +415,7 @@ impl Message {
         write_json_string(topic.as_str(), out);
         let _ = write!(out, r#","seq":{seq},"value":{},"headers":{}"#, value.as_str(), headers.as_str());
         let _ = write!(out, r#","createdAt":"{created_at}""#);
+
         if let Some(kind) = &self.kind {
             out.push_str(r#","type":"#);
             write_json_string(kind.as_str(), out);

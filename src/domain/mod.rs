@@ -64,7 +64,6 @@ pub use message::{
 pub(crate) use message::{EventTypeAndEndOfTopic, KeyScope};
 pub(crate) use origin_pattern::OriginPattern;
 pub(crate) use part::Part;
-// A selection is a subscription's topic names and patterns.
 pub use pattern::{Pattern, PatternError, Selection};
 pub(crate) use pattern_index::PatternIndex;
 pub(crate) use temporary_cluster::TemporaryCluster;

@@ -1,18 +1,18 @@
-//! Settings that name web origins.
+//! Patterns for web origins, as used in settings.
 
 /// One origin, or all subdomains of a site: `https://*.app.example`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct OriginPattern(String);
 
 impl OriginPattern {
-    /// Takes an origin as browsers write it. `None` if a wildcard is misplaced, or covers a public suffix such as `co.uk` or
-    /// `github.io`, below which anyone can get a name.
+    /// Parses an origin in the form that browsers send. Returns `None` if a wildcard is misplaced, or covers a public
+    /// suffix such as `co.uk` or `github.io`, under which anyone can register a name.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_valid = match text.split_once("://*.") {
             Some((scheme, site)) => matches!(scheme, "http" | "https") && registrable_domain(site).is_some(),
             None => !text.contains('*'),
         };
-        is_valid.then(|| Self(text.to_owned()))
+        if is_valid { Some(Self(text.to_owned())) } else { None }
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -24,26 +24,29 @@ impl OriginPattern {
     }
 
     pub(crate) fn matches(&self, origin: &str) -> bool {
-        // Browsers keep the case of an extension's origin.
+        // Ignore case, since browsers don't convert an extension's origin to lower case.
         let Some((scheme, site)) = self.0.split_once("*.") else { return self.0.eq_ignore_ascii_case(origin) };
-        // A public suffix may also lie below the site, as `s3.amazonaws.com` does.
-        origin.strip_prefix(scheme).is_some_and(|host| {
-            host.strip_suffix(site).is_some_and(|subdomain| subdomain.ends_with('.'))
-                && registrable_domain(host) == registrable_domain(site)
-        })
+        let Some(host) = origin.strip_prefix(scheme) else { return false };
+        let is_subdomain = host.strip_suffix(site).is_some_and(|subdomain| subdomain.ends_with('.'));
+
+        // A subdomain may belong to someone else: `s3.amazonaws.com` is a public suffix under `amazonaws.com`.
+        is_subdomain && registrable_domain(host) == registrable_domain(site)
     }
 }
 
-/// The part of `host` or `host:port` that one owner has registered. `None` for an address, and for what is no name.
+/// Returns the domain that the owner of `host` or `host:port` has registered, such as `shop.co.uk`. Returns `None` for
+/// a public suffix, an IP address or an invalid name.
 fn registrable_domain(host: &str) -> Option<&str> {
     let (name, port) = host.split_once(':').unwrap_or((host, ""));
     let in_label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let is_name = name.split('.').all(|label| !label.is_empty() && label.bytes().all(in_label)) && is_number(port);
-    match name.rsplit('.').next().filter(|last| is_name && !is_number(last))? {
-        last @ "localhost" => Some(last),
-        _ => addr::parse_dns_name(name).ok()?.root(),
+    let top_level = name.rsplit('.').next()?;
+    if !is_name || is_number(top_level) {
+        return None;
     }
+
+    if top_level == "localhost" { Some(top_level) } else { addr::parse_dns_name(name).ok()?.root() }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Which part of its event a message is, and of how many. Both count from 1.
+/// Identifies a message as part `number` of an event with `count` parts. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) number: usize,
@@ -10,18 +10,23 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Its value is a part as text, such as `2/3`.
+    /// The message header that marks a part, with a value such as `2/3`.
     pub(crate) const HEADER: &str = "repl.part";
 
-    /// Fits the default `--message-bytes-max` even if JSON takes six bytes for each.
+    /// The maximum length of a part's text. It fits the default `--message-bytes-max` even if JSON escapes every byte
+    /// as six bytes.
     const BYTES_MAX: usize = 10_000;
 
-    /// Enough for the key, the type and the headers of a part.
+    /// The space reserved for the idempotency key, the type and the headers of a part.
     const OVERHEAD_BYTES: usize = 512;
 
-    /// How much text a part has, for a node with this limit for messages. `None` if that is too low for parts.
+    /// Returns the maximum length of a part's text under this message size limit, or `None` if the limit is too low to
+    /// split events.
     pub(crate) fn bytes_within(message_bytes_max: usize) -> Option<usize> {
-        let room = message_bytes_max.checked_sub(Self::OVERHEAD_BYTES).filter(|room| *room >= Self::OVERHEAD_BYTES)?;
+        let room = message_bytes_max.checked_sub(Self::OVERHEAD_BYTES)?;
+        if room < Self::OVERHEAD_BYTES {
+            return None;
+        }
         Some(Self::BYTES_MAX.min(room / 6))
     }
 
@@ -35,7 +40,8 @@ impl Part {
         self.number == self.count
     }
 
-    /// As the clients do it, so that writers of the same event store the same messages.
+    /// Splits `text` into parts of at most `bytes_max`. The client libraries split in the same way, so that all writers
+    /// of an event store the same messages.
     pub(crate) fn split(mut text: &str, bytes_max: usize) -> impl Iterator<Item = (Self, &str)> {
         let mut texts = Vec::new();
         while !text.is_empty() {
@@ -43,6 +49,7 @@ impl Part {
             texts.push(first);
             text = rest;
         }
+
         let count = texts.len();
         (1..).map(move |number| Self { number, count }).zip(texts)
     }

@@ -36,12 +36,12 @@ impl Pattern {
             Err(TopicNameError::Reserved) if text == "*" => {}
             Err(error) => return Err(PatternError::Name(error)),
         }
-        let mut levels = text.split(':').rev();
+
+        let levels = text.split(':');
         if levels.clone().any(|level| level.contains('*') && !matches!(level, "*" | "**")) {
             return Err(PatternError::PartOfLevel);
         }
-        levels.next();
-        if levels.any(|level| level == "**") {
+        if levels.rev().skip(1).any(|level| level == "**") {
             return Err(PatternError::RestNotLast);
         }
         Ok(Self(text.into()))
@@ -57,9 +57,10 @@ impl Pattern {
         Self("**".into())
     }
 
-    /// Says so if it has what is a wildcard in a token, in MQTT or in NATS.
+    /// Returns a warning if the pattern contains syntax that has no special meaning here: a token's placeholder such as
+    /// `{sub}`, or a wildcard of MQTT or NATS.
     pub(crate) fn wildcard_warning(&self) -> Option<String> {
-        let is_foreign = |part: &&str| matches!(*part, "#" | "+" | ">") || part.contains('{') && part.contains('}');
+        let is_foreign = |part: &&str| matches!(*part, "#" | "+" | ">") || (part.contains('{') && part.contains('}'));
         let part = self.0.split([':', '/', '.']).find(is_foreign)?;
         Some(format!(
             "`{part}` matches only itself. The wildcards are `*` for one level and `**` for the rest, as in `room:*`."
@@ -71,14 +72,14 @@ impl Pattern {
         self.0.split(':').enumerate().filter(|(_, level)| !level.starts_with('*'))
     }
 
-    /// The text before its first wildcard.
+    /// The text before the pattern's first wildcard.
     pub(crate) fn literal_prefix(&self) -> &str {
         self.0.split('*').next().unwrap_or_default()
     }
 
-    /// The number of levels of the names that it matches, if they all have the same.
+    /// The number of levels in a matching name, or `None` if the pattern ends with `**`.
     pub(crate) fn length(&self) -> Option<usize> {
-        (!self.0.ends_with("**")).then(|| self.0.split(':').count())
+        if self.0.ends_with("**") { None } else { Some(self.0.split(':').count()) }
     }
 
     #[must_use]
@@ -107,29 +108,31 @@ impl Pattern {
     /// A pattern for the names that both patterns match. `None` if there can't be any. Takes linear time.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Option<Self> {
-        let (mut one, mut two) = (self.0.split(':').peekable(), other.0.split(':').peekable());
+        let mut left = self.0.split(':').peekable();
+        let mut right = other.0.split(':').peekable();
         let mut both: Vec<&str> = Vec::new();
         loop {
-            match (one.peek().copied(), two.peek().copied()) {
+            match (left.peek().copied(), right.peek().copied()) {
                 (None, None) => break,
                 (Some("**"), Some(_)) => {
-                    both.extend(two);
+                    both.extend(right);
                     break;
                 }
                 (Some(_), Some("**")) => {
-                    both.extend(one);
+                    both.extend(left);
                     break;
                 }
                 (Some("*"), Some(level)) | (Some(level), Some("*")) => both.push(level),
                 (Some(level), Some(same)) if level == same => both.push(level),
                 (Some(_) | None, Some(_) | None) => return None,
             }
-            one.next();
-            two.next();
+            left.next();
+            right.next();
         }
+
         // A pattern over the length limit for names can't match any topic.
         let both = both.join(":");
-        (both.len() <= TopicName::LEN_BYTES_MAX).then(|| Self(both.into()))
+        if both.len() <= TopicName::LEN_BYTES_MAX { Some(Self(both.into())) } else { None }
     }
 }
 
@@ -138,7 +141,7 @@ text_conversions!(Pattern, PatternError);
 /// The topics of a stream: names and patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// They needn't exist yet.
+    /// Topics that are selected by name. They needn't exist yet.
     pub topics: BTreeSet<TopicName>,
     /// New topics that match are included as soon as they are created.
     pub patterns: BTreeSet<Pattern>,

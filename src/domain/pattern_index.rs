@@ -5,23 +5,24 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Pattern, TopicName};
 
-/// Patterns of so many levels have only 93 shapes, and always have room.
+/// Patterns with at most this many levels are always admitted, since they have only 93 possible shapes.
 const SHORT_LEVELS: usize = 5;
 
-/// Longer ones have countless shapes. A new one has room while there are fewer than this.
+/// Longer patterns have too many possible shapes, so a new shape is admitted only while the index has fewer than this.
 const SHAPES_MAX: usize = 512;
 
-/// A value for each of some patterns. Of all patterns with one [`Shape`], at most one matches a name, and the name says which.
-/// So a name costs one lookup for each shape, however many patterns there are.
+/// A map from patterns to values, grouped by [`Shape`]. Among the patterns of one shape, at most one matches a name,
+/// and the name's levels give its key. Matching therefore costs one lookup per shape, however many patterns there are.
 #[derive(Debug)]
 pub(crate) struct PatternIndex<T>(BTreeMap<Shape, HashMap<String, T>>);
 
-/// Where a pattern has its wildcards: `user:ada:*` and `team:red:*` have the same shape. Shorter ones come first.
+/// The positions of a pattern's wildcards: `user:ada:*` and `team:red:*` have the same shape. Shapes sort by length.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Shape {
     length: usize,
-    /// Whether it ends with `**`.
+    /// Whether the pattern ends with `**`.
     is_open: bool,
+    /// For each level, whether it is literal text rather than a wildcard.
     is_literal: Box<[bool]>,
 }
 
@@ -32,11 +33,13 @@ impl<T> Default for PatternIndex<T> {
 }
 
 impl<T> PatternIndex<T> {
-    /// If it has no room for the shape of a pattern: a short one that matches the same names, and more.
+    /// If the index can't admit the shape of `pattern`, returns a broader pattern to use instead: its first levels,
+    /// followed by `**`.
     pub(crate) fn substitute(&self, pattern: &Pattern) -> Option<Pattern> {
         if self.0.len() < SHAPES_MAX || self.0.contains_key(&Shape::of(pattern)) {
             return None;
         }
+
         let (end, _) = pattern.as_str().match_indices(':').nth(SHORT_LEVELS - 1)?;
         let (first_levels, _) = pattern.as_str().split_at(end);
         Some(Pattern::parse(&format!("{first_levels}:**")).unwrap_or_else(|_| Pattern::all()))
@@ -49,12 +52,14 @@ impl<T> PatternIndex<T> {
         self.0.entry(shape).or_default().entry(literals).or_insert_with(new)
     }
 
-    /// Changes the value of a pattern, and removes it if `is_spent` says so.
-    pub(crate) fn remove_if(&mut self, pattern: &Pattern, is_spent: impl FnOnce(&mut T) -> bool) {
+    /// Calls `should_remove` with the value of a pattern, which it may modify. Removes the pattern if it returns
+    /// `true`.
+    pub(crate) fn remove_if(&mut self, pattern: &Pattern, should_remove: impl FnOnce(&mut T) -> bool) {
         let Entry::Occupied(mut values) = self.0.entry(Shape::of(pattern)) else { return };
         let mut literals = String::new();
         values.key().write_literals(pattern.as_str(), &mut literals);
-        if values.get_mut().get_mut(&literals).is_some_and(is_spent) {
+
+        if values.get_mut().get_mut(&literals).is_some_and(should_remove) {
             values.get_mut().remove(&literals);
         }
         if values.get().is_empty() {
@@ -62,11 +67,12 @@ impl<T> PatternIndex<T> {
         }
     }
 
-    /// The values of the patterns that match a name, among those with the first `shapes_max` shapes.
+    /// Returns the values of the patterns that match `name`. Only the first `shapes_max` shapes are tried.
     pub(crate) fn matching(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &T> {
         let length = if self.is_empty() || name.is_internal() { 0 } else { name.levels().count() };
-        let shapes = self.up_to(length).take(shapes_max);
+        let shapes = self.shapes_up_to_length(length).take(shapes_max);
         let fitting = shapes.filter(move |(shape, _)| shape.is_open || shape.length == length);
+
         let mut literals = String::new();
         fitting.filter_map(move |(shape, values)| {
             shape.write_literals(name.as_str(), &mut literals);
@@ -74,14 +80,15 @@ impl<T> PatternIndex<T> {
         })
     }
 
-    /// The values that [`Self::matching`] leaves out although their patterns may match one of the names.
+    /// Returns the values whose patterns may match one of `names`, but that [`Self::matching`] skips because of
+    /// `shapes_max`.
     pub(crate) fn left_out<'a>(
         &self,
         names: impl Iterator<Item = &'a TopicName>,
         shapes_max: usize,
     ) -> impl Iterator<Item = &T> {
         let longest = if self.0.len() > shapes_max { names.map(|name| name.levels().count()).max() } else { None };
-        self.up_to(longest.unwrap_or(0)).skip(shapes_max).flat_map(|(_, values)| values.values())
+        self.shapes_up_to_length(longest.unwrap_or(0)).skip(shapes_max).flat_map(|(_, values)| values.values())
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
@@ -96,7 +103,7 @@ impl<T> PatternIndex<T> {
         self.0.is_empty()
     }
 
-    fn up_to(&self, length: usize) -> impl Iterator<Item = (&Shape, &HashMap<String, T>)> {
+    fn shapes_up_to_length(&self, length: usize) -> impl Iterator<Item = (&Shape, &HashMap<String, T>)> {
         self.0.iter().take_while(move |(shape, _)| shape.length <= length)
     }
 }
@@ -154,7 +161,8 @@ mod tests {
             shapes_max in 0..10_usize,
         ) {
             let patterns: BTreeSet<_> = patterns.iter().filter_map(|text| Pattern::parse(text).ok()).collect();
-            let (mut index, name) = (PatternIndex::default(), TopicName::parse(&name).expect("a name"));
+            let mut index = PatternIndex::default();
+            let name = TopicName::parse(&name).expect("a name");
             for pattern in &patterns {
                 index.get_or_insert_with(pattern, || pattern.clone());
             }

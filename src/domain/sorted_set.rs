@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// A B*-tree of two levels. A full leaf shares its items with a neighbour before it splits, so leaves are more than four fifths full
 /// in any order of insertion. The nodes of a `BTreeSet` stay half empty if items come in order, as ids and times do.
 ///
-/// A clone shares each leaf until that changes.
+/// Leaves are copy-on-write, so clones are cheap.
 #[derive(Clone, Debug)]
 pub(crate) struct SortedSet<T, const LEAF_ITEMS: usize = 256> {
     leaves: Vec<Leaf<T>>,
@@ -15,12 +15,12 @@ pub(crate) struct SortedSet<T, const LEAF_ITEMS: usize = 256> {
 
 #[derive(Clone, Debug)]
 struct Leaf<T> {
-    /// A copy, so that a search reads the items of only one leaf.
+    /// A copy of the leaf's last item, so that a search reads the items of only one leaf.
     last: T,
     items: Arc<Vec<T>>,
 }
 
-/// Where an item is in a [`SortedSet`], until that changes.
+/// The location of an item in a [`SortedSet`]. Any change to the set invalidates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Offset {
     leaf: usize,
@@ -34,10 +34,10 @@ impl<T, const LEAF_ITEMS: usize> Default for SortedSet<T, LEAF_ITEMS> {
 }
 
 impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
-    /// A leaf with more items takes none from a neighbour. That would soon have to be repeated.
+    /// A leaf with more items than this accepts none from a full neighbour, since both would soon be full again.
     const NEARLY_FULL: usize = LEAF_ITEMS - LEAF_ITEMS / 32 - 2;
 
-    /// Replaces all items by these, which must be sorted and distinct. They take the memory of the old ones.
+    /// Replaces all items with `sorted`, which must be sorted and distinct. Reuses the memory of the old leaves.
     pub(crate) fn refill(&mut self, mut sorted: impl Iterator<Item = T>) {
         let mut unused = mem::take(&mut self.leaves).into_iter().filter_map(|leaf| Arc::into_inner(leaf.items));
         self.leaves.extend(std::iter::from_fn(|| {
@@ -48,7 +48,8 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         }));
     }
 
-    /// The first item for which `is_before` doesn't hold, or the end. It must hold for all items before that one.
+    /// Returns the offset of the first item for which `is_before` is false, or the end, like
+    /// [`slice::partition_point`].
     pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> Offset {
         let leaf = self.leaves.partition_point(|leaf| is_before(&leaf.last));
         Offset { leaf, item: self.items(leaf).partition_point(is_before) }
@@ -58,7 +59,7 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         self.items(at.leaf).get(at.item)
     }
 
-    /// The next item after one that exists, or the end.
+    /// Given the offset of an existing item, returns the offset of the next item, or the end.
     pub(crate) fn after(&self, Offset { leaf, item }: Offset) -> Offset {
         if item + 1 < self.items(leaf).len() {
             Offset { leaf, item: item + 1 }
@@ -73,19 +74,20 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
 
     pub(crate) fn range(&self, range: Range<Offset>) -> impl DoubleEndedIterator<Item = &T> + use<'_, T, LEAF_ITEMS> {
         (range.start.leaf..range.end.leaf + 1)
-            .flat_map(move |leaf| self.items(leaf).get(self.part(leaf, &range)).unwrap_or_default())
+            .flat_map(move |leaf| self.items(leaf).get(self.range_in_leaf(leaf, &range)).unwrap_or_default())
     }
 
-    /// The number of items in a range. It takes a step for each leaf.
+    /// Counts the items in a range, in time linear in the number of its leaves.
     pub(crate) fn count(&self, range: &Range<Offset>) -> usize {
-        (range.start.leaf..=range.end.leaf).map(|leaf| self.part(leaf, range).len()).sum()
+        (range.start.leaf..=range.end.leaf).map(|leaf| self.range_in_leaf(leaf, range).len()).sum()
     }
 
-    /// Replaces an equal item.
+    /// Inserts an item, replacing an equal one.
     pub(crate) fn insert(&mut self, item: T) {
         let Some(last) = self.leaves.len().checked_sub(1) else { return self.refill([item].into_iter()) };
         let end = Offset { leaf: last, item: self.items(last).len() };
         let at = self.partition_point(|other| *other < item).min(end);
+
         let replaced = usize::from(self.get(at) == Some(&item));
         if self.items(at.leaf).len() - replaced < LEAF_ITEMS {
             self.edit(at.leaf, |items| drop(items.splice(at.item..at.item + replaced, [item])));
@@ -106,20 +108,26 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         if range.is_empty() {
             return;
         }
-        let (first, last) = (range.start.leaf, range.end.leaf);
+
+        let first = range.start.leaf;
+        let last = range.end.leaf;
         if first < last {
             self.edit(last, |items| drop(items.drain(..range.end.item)));
             self.leaves.drain(first + 1..last);
         }
-        let part = self.part(first, range);
+        let part = self.range_in_leaf(first, range);
         self.edit(first, |items| drop(items.drain(part)));
-        (first.saturating_sub(1)..first + 2).rev().for_each(|leaf| self.merge_if_sparse(leaf));
+
+        for leaf in (first.saturating_sub(1)..first + 2).rev() {
+            self.merge_if_sparse(leaf);
+        }
     }
 
     /// Moves some items of a full leaf to a neighbour, or else half of them to a new leaf.
     fn make_room(&mut self, full: usize) {
         let neighbours = [full.wrapping_sub(1), full + 1].into_iter();
         let emptier = neighbours.filter_map(|leaf| Some((self.leaves.get(leaf)?.items.len(), leaf))).min();
+
         let mut moved = Vec::with_capacity(LEAF_ITEMS);
         match emptier.filter(|(len, _)| *len <= Self::NEARLY_FULL) {
             Some((len, left)) if left < full => {
@@ -137,7 +145,7 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         }
     }
 
-    /// Merges a leaf with the next one.
+    /// Merges a leaf with the next one, if the result has at most [`Self::NEARLY_FULL`] items.
     fn merge_if_sparse(&mut self, leaf: usize) {
         if leaf + 1 < self.leaves.len() && self.items(leaf).len() + self.items(leaf + 1).len() <= Self::NEARLY_FULL {
             let next = self.leaves.remove(leaf + 1);
@@ -151,6 +159,7 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         let items = Arc::make_mut(&mut leaf.items);
         items.reserve_exact(LEAF_ITEMS - items.len());
         change(items);
+
         match items.last() {
             Some(last) => leaf.last = last.clone(),
             None => drop(self.leaves.remove(number)),
@@ -161,15 +170,16 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         self.leaves.get(leaf).map_or(&[], |leaf| &leaf.items)
     }
 
-    /// The items that a range has in one of its leaves.
-    fn part(&self, leaf: usize, Range { start, end }: &Range<Offset>) -> Range<usize> {
-        let first = if leaf == start.leaf { start.item } else { 0 };
-        first..if leaf == end.leaf { end.item } else { self.items(leaf).len() }
+    /// Returns the indexes of the items in `leaf` that lie within the range.
+    fn range_in_leaf(&self, leaf: usize, Range { start, end }: &Range<Offset>) -> Range<usize> {
+        let from = if leaf == start.leaf { start.item } else { 0 };
+        let to = if leaf == end.leaf { end.item } else { self.items(leaf).len() };
+        from..to
     }
 }
 
 impl<T: Clone> Leaf<T> {
-    /// No leaf is empty.
+    /// Returns `None` if there are no items, since a leaf is never empty.
     fn new(items: Vec<T>) -> Option<Self> {
         Some(Self { last: items.last()?.clone(), items: Arc::new(items) })
     }
@@ -186,7 +196,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_has_what_a_btree_set_has_and_so_has_an_earlier_clone(steps in prop::collection::vec((0..40, 0..120_u8, 0..120_u8), 0..200)) {
-            let (mut set, mut model) = (SortedSet::<u8, 7>::default(), BTreeSet::new());
+            let mut set = SortedSet::<u8, 7>::default();
+            let mut model = BTreeSet::new();
             let mut earlier = (set.clone(), model.clone());
             for (kind, from, to) in steps {
                 let range = set.partition_point(|item| *item < from)..set.partition_point(|item| *item < to);
@@ -222,7 +233,8 @@ mod tests {
     fn leaves_are_nearly_full_in_any_order_and_go_with_their_items() {
         const ITEMS: usize = 40_000;
         let rising: Vec<_> = (0..ITEMS).collect();
-        let (falling, mut random) = (rising.iter().rev().copied().collect(), rising.clone());
+        let falling = rising.iter().rev().copied().collect();
+        let mut random = rising.clone();
         fastrand::Rng::with_seed(1).shuffle(&mut random);
         for order in [rising, falling, random] {
             let mut set = SortedSet::<usize>::default();

@@ -4,22 +4,23 @@ use uuid::{Builder, Uuid, Version};
 
 use super::Timestamp;
 
-/// The last 48 bits. The first ones stay random, since the [epoch](super::Epoch) is made of them.
+/// The creation time takes the last 48 bits of the id. The first bits stay random, since the [epoch](super::Epoch) is
+/// derived from them.
 const TIME_MASK: u64 = (1 << 48) - 1;
 
-/// A UUID of version 8 that ends with the time of its creation. All other clusters have version 4, so whoever sees only the
-/// id, as in the outbox, can tell them apart.
+/// A version 8 UUID that ends with the cluster's creation time. Permanent clusters have version 4, so the id alone
+/// shows whether a cluster is temporary. The outbox relies on that.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TemporaryCluster(Uuid);
 
 impl TemporaryCluster {
     pub(crate) fn new(random: Uuid, now: Timestamp) -> Self {
         let (high, low) = random.as_u64_pair();
-        let id = Uuid::from_u64_pair(high, low & !TIME_MASK | now.as_millis() & TIME_MASK);
+        let id = Uuid::from_u64_pair(high, (low & !TIME_MASK) | (now.as_millis() & TIME_MASK));
         Self(Builder::from_custom_bytes(id.into_bytes()).into_uuid())
     }
 
-    /// `None` for a cluster that is meant to last.
+    /// Returns `None` if `cluster` is the id of a permanent cluster.
     pub(crate) fn of(cluster: Uuid) -> Option<Self> {
         (cluster.get_version() == Some(Version::Custom)).then_some(Self(cluster))
     }

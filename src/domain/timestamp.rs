@@ -27,7 +27,7 @@ impl Timestamp {
         Self::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// At most [`Self::MAX`].
+    /// Converts milliseconds since the Unix epoch, saturating at [`Self::MAX`].
     #[must_use]
     pub fn from_millis(millis: u64) -> Self {
         Self(millis.min(Self::MAX.0))

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Stands for a key for as long as a node has it. Clones share their state.
+/// A handle to a verification key, which tells whether the key has since been removed from the node. Clones share their
+/// state.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenKey(Arc<Shared>);
 

@@ -13,11 +13,12 @@ use super::UserId;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "StoredName")]
 pub struct TopicName(
-    /// Half the size of an `Arc<str>`, and the indexes have several for each topic.
+    /// An `ArcStr` is half the size of an `Arc<str>`, which matters because the indexes hold several per topic.
     ArcStr,
 );
 
-/// A name in the log or the store, which may also be that of an internal topic of the Mercure hub.
+/// A name as read from the log or the store. Unlike a name in a request, it may denote an internal topic of the Mercure
+/// hub.
 #[derive(Deserialize)]
 #[serde(transparent)]
 struct StoredName(String);
@@ -39,7 +40,7 @@ pub enum TopicNameError {
         /// The length of the refused text.
         len_bytes: usize,
     },
-    /// Unicode category Cc.
+    /// The text contains a character of the Unicode category Cc.
     #[error("a topic name must not contain control characters")]
     ControlCharacter,
     /// `*`, or a prefix that is reserved for the broker.
@@ -86,7 +87,8 @@ impl TopicName {
         Self(literal!(HUB))
     }
 
-    /// The topic with the hub's updates about subscriptions. Readers cause these, so they must not evict published ones.
+    /// The topic with the hub's updates about subscriptions. It is separate so that subscribers can't evict published
+    /// updates by connecting and disconnecting.
     pub(crate) fn hub_subscriptions() -> Self {
         Self(literal!(HUB_SUBSCRIPTIONS))
     }

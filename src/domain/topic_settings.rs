@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Pattern, TopicName};
 
-/// Kept small, since each publish matches its topic against all policies.
+/// The maximum number of policies. It is small, since each publish matches its topic against all policies.
 pub const POLICIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,8 @@ impl SettingsChange {
     }
 }
 
-/// The settings that a node's configuration has for a new topic. They travel with a command, since nodes may differ in them.
+/// A node's configured defaults for a new topic. They are sent inside the command, so that all nodes apply the same
+/// values even if their configurations differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DefaultSettings {
     pub(crate) retention: Retention,
@@ -72,7 +73,8 @@ pub(crate) struct TopicPolicy {
 }
 
 impl TopicPolicy {
-    /// Whether both give topics the same settings. A default may be spelt out or left out, unless nodes have a setting for it.
+    /// Whether both policies give topics the same settings. An omitted setting equals its explicit default, unless that
+    /// default depends on the node's configuration.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let effect = |Self { settings, auto_create }: &Self| {
             (*auto_create, settings.retention, settings.presence, settings.applied_to(&TopicSettings::default()))
@@ -93,7 +95,7 @@ pub enum Expiry {
     AfterSeconds(u64),
 }
 
-/// The permission that the final message of a topic needs, beyond that to publish.
+/// The permission that is required to end a topic with a final message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EndPermission {
     #[default]
@@ -101,7 +103,7 @@ pub(crate) enum EndPermission {
     Manage,
 }
 
-/// How a topic may come to its end.
+/// Who may end a topic, and when it ends automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ending {
     pub(crate) permission: EndPermission,
@@ -110,7 +112,7 @@ pub(crate) struct Ending {
 }
 
 impl Ending {
-    /// A writer that is silent for longer is not waited for.
+    /// The maximum of `after_seconds`: one day.
     pub(crate) const AFTER_SECONDS_MAX: u32 = 86_400;
 }
 
@@ -136,9 +138,9 @@ impl EndingChange {
 pub struct Retention {
     /// With 0, messages only reach connected subscribers.
     pub max_messages: u64,
-    /// As [`crate::domain::Message::size_bytes`] counts them.
+    /// The maximum total size, as measured by [`crate::domain::Message::size_bytes`].
     pub max_bytes: u64,
-    /// By the leader's clock, since a message was published.
+    /// The maximum time since a message was published, by the leader's clock.
     pub max_age_seconds: u64,
 }
 
@@ -153,13 +155,20 @@ impl Retention {
         [self.max_messages, self.max_bytes, self.max_age_seconds].contains(&0)
     }
 
-    /// Says so if messages age out while their topic is still there. Whoever sets an expiry usually expects them to stay until
-    /// then, unless they have also chosen another age than the node's `default`. `max_age` is the name by which they know that limit.
+    /// Returns a warning if messages age out before their topic expires, and the age limit is still the node's
+    /// `default`. Users who set only an expiry usually expect messages to stay until then. `max_age` is the name of the
+    /// age limit to use in the warning.
     pub(crate) fn age_warning(self, default: Self, expiry: Expiry, max_age: &str) -> Option<String> {
-        let (kept, Expiry::AfterSeconds(expires)) = (self.max_age_seconds, expiry) else { return None };
-        (self.max_messages > 0 && kept == default.max_age_seconds && (1..expires).contains(&kept)).then(|| {
-            format!("Messages are kept for {kept} s, but a topic expires after {expires} s. To keep them until then, raise `{max_age}`.")
-        })
+        let Expiry::AfterSeconds(expires) = expiry else { return None };
+        let kept = self.max_age_seconds;
+        let messages_expire_first = self.max_messages > 0 && (1..expires).contains(&kept);
+        if !messages_expire_first || kept != default.max_age_seconds {
+            return None;
+        }
+
+        Some(format!(
+            "Messages are kept for {kept} s, but a topic expires after {expires} s. To keep them until then, raise `{max_age}`."
+        ))
     }
 }
 

@@ -19,7 +19,7 @@ pub struct SpanId(NonZeroU64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceContext {
     pub trace: TraceId,
-    /// The parent.
+    /// The span that is the parent of any span begun in this context.
     pub span: SpanId,
     pub sampled: bool,
 }
@@ -32,11 +32,16 @@ impl TraceContext {
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.splitn(5, '-');
         let mut field = |digits| hex(fields.next()?, digits);
-        let (version, trace, span, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
-        // Later versions may append fields.
-        if version == 0xff || version == 0 && fields.next().is_some() {
+        let version = field(2)?;
+        let trace = field(32)?;
+        let span = field(16)?;
+        let flags = field(2)?;
+
+        // Version 0xff is invalid. Version 0 has exactly four fields, but later versions may append more.
+        if version == 0xff || (version == 0 && fields.next().is_some()) {
             return None;
         }
+
         Some(Self {
             trace: TraceId(NonZeroU128::new(trace)?),
             span: SpanId(NonZeroU64::new(u64::try_from(span).ok()?)?),
@@ -48,7 +53,7 @@ impl TraceContext {
 /// Parses a number with exactly `digits` lower-case hexadecimal digits.
 fn hex(text: &str, digits: usize) -> Option<u128> {
     let is_hex = text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    is_hex.then(|| u128::from_str_radix(text, 16).ok()).flatten()
+    if is_hex { u128::from_str_radix(text, 16).ok() } else { None }
 }
 
 impl TraceId {
@@ -96,7 +101,8 @@ mod tests {
     /// These cases are from the standard's test suite.
     #[test]
     fn an_invalid_traceparent_is_ignored() {
-        let (no_trace, no_span) = ("0".repeat(32), "0".repeat(16));
+        let no_trace = "0".repeat(32);
+        let no_span = "0".repeat(16);
         for text in [
             String::new(),
             "00".to_owned(),

@@ -1,4 +1,4 @@
-//! Users.
+//! User ids, and the data that users show in presence lists.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub struct UserId(Arc<str>);
 pub struct UserIdError;
 
 impl UserId {
-    /// In bytes. A user id may be a `:`-separated level of a topic name.
+    /// The same limit as for topic names, in which a user id may be a level.
     pub const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors
@@ -34,7 +34,7 @@ impl UserId {
         &self.0
     }
 
-    /// Its text, without a copy.
+    /// Returns the id as a shared string, without copying it.
     pub(crate) fn to_shared(&self) -> Arc<str> {
         Arc::clone(&self.0)
     }
@@ -52,7 +52,7 @@ pub struct MemberData(JsonText);
 pub struct MemberDataError;
 
 impl MemberData {
-    /// In bytes. Every presence subscriber of a topic receives the data of each member.
+    /// The limit is small, because every presence subscriber of a topic receives the data of each member.
     pub const LEN_BYTES_MAX: usize = 1_024;
 
     /// # Errors
@@ -61,15 +61,18 @@ impl MemberData {
         if data.as_str().len() <= Self::LEN_BYTES_MAX { Ok(Self(data)) } else { Err(MemberDataError) }
     }
 
-    /// For data that is too large: as many of an object's smallest members as fit into `bytes_max`. `None` if it is no object.
+    /// Shrinks a JSON object to `bytes_max`, keeping as many of its smallest fields as fit. Returns `None` if `data` is
+    /// not an object.
     pub(crate) fn trimmed(data: Value, bytes_max: usize) -> Option<Value> {
         let Value::Object(members) = data else { return None };
-        // With a colon and a comma.
+
+        // Each field takes two more bytes for its colon and comma.
         let bytes = |(name, value): &(String, Value)| {
             Value::from(name.as_str()).to_string().len() + value.to_string().len() + 2
         };
         let mut members: Vec<_> = members.into_iter().map(|member| (bytes(&member), member)).collect();
         members.sort_by_key(|(bytes, _)| *bytes);
+
         let mut room = bytes_max.checked_sub("{}".len())?;
         let fitting = members.into_iter().map_while(|(bytes, member)| {
             room = room.checked_sub(bytes)?;
