@@ -23,6 +23,7 @@ pub(crate) fn parse(id: &str, epoch: Epoch) -> Option<Position> {
     if let Ok(cursor) = Cursor::parse(id) {
         return (cursor.epoch == epoch).then_some(cursor.position);
     }
+
     let (_, low) = Uuid::try_parse(id).ok()?.as_u64_pair();
     let position = Position::new(low & POSITION_MASK);
     (format(Cursor { epoch, position }) == id).then_some(position)

@@ -29,29 +29,32 @@ impl StreamFilter {
     /// Whether the filter subscribes to one of the update's topics and, for a private update, may read one. The two may
     /// differ: applications address a user by adding a topic that only this user may read.
     pub(crate) fn includes(&self, update: &Envelope) -> bool {
-        let any = |selectors: &[Selector]| update.topics().any(|topic| selectors.iter().any(|one| one.matches(&topic)));
-        any(&self.subscribed) && (!update.is_private() || any(&self.readable))
+        let matches_update = |selectors: &[Selector]| {
+            update.topics().any(|topic| selectors.iter().any(|selector| selector.matches(&topic)))
+        };
+        matches_update(&self.subscribed) && (!update.is_private() || matches_update(&self.readable))
     }
 
-    /// The topics of the broker that can have updates for it.
+    /// Returns the internal broker topics that can contain updates for this filter.
     pub(crate) fn hub_topics(&self) -> impl Iterator<Item = TopicName> + use<> {
-        let is_for_subscriptions = |selectors: &[Selector]| selectors.iter().any(|one| one.may_match_below(PATH));
+        let is_for_subscriptions =
+            |selectors: &[Selector]| selectors.iter().any(|selector| selector.may_match_below(PATH));
         let has_subscriptions = self.selectors().into_iter().all(is_for_subscriptions);
         std::iter::once(TopicName::hub()).chain(has_subscriptions.then(TopicName::hub_subscriptions))
     }
 
-    /// About how many microseconds [`Self::includes`] takes at most.
+    /// Estimates the maximum time that [`Self::includes`] takes, in microseconds.
     pub(crate) fn cost(&self) -> usize {
         let selectors = self.selectors().into_iter().flatten();
         1 + selectors.clone().count() / 16 + selectors.map(Selector::weight).sum::<usize>()
     }
 
-    /// The texts of the selectors that it subscribes to.
+    /// The texts of the selectors that the stream subscribes to.
     pub(crate) fn subscribed(&self) -> impl Iterator<Item = &str> {
         self.subscribed.iter().map(Selector::as_str)
     }
 
-    /// What it subscribes to, and what it may read.
+    /// Returns the selectors that the stream subscribes to, and the selectors that its token may read.
     pub(super) fn selectors(&self) -> [&[Selector]; 2] {
         [&self.subscribed, &self.readable]
     }
@@ -75,8 +78,12 @@ struct Entry<T> {
 
 impl<T> Default for FilterIndex<T> {
     fn default() -> Self {
-        let (subscribed, readable) = Default::default();
-        Self { ids: BTreeMap::new(), entries: Slab::new(), subscribed, readable }
+        Self {
+            ids: BTreeMap::new(),
+            entries: Slab::new(),
+            subscribed: SelectorIndex::default(),
+            readable: SelectorIndex::default(),
+        }
     }
 }
 
@@ -85,10 +92,15 @@ impl<T> FilterIndex<T> {
     pub(crate) fn acquire(&mut self, filter: StreamFilter, value: impl FnOnce() -> T) -> (Arc<StreamFilter>, &T) {
         let id = *self.ids.entry(Arc::new(filter)).or_insert_with_key(|filter| {
             let id = self.entries.insert(Entry { filter: Arc::clone(filter), value: value(), ref_count: 0 });
-            filter.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, id));
-            filter.readable.iter().for_each(|selector| self.readable.insert(selector, id));
+            for selector in &filter.subscribed {
+                self.subscribed.insert(selector, id);
+            }
+            for selector in &filter.readable {
+                self.readable.insert(selector, id);
+            }
             id
         });
+
         let entry = self.entries.get_mut(id).expect("each filter has an entry");
         entry.ref_count += 1;
         (Arc::clone(&entry.filter), &entry.value)
@@ -99,28 +111,36 @@ impl<T> FilterIndex<T> {
         let Some(&id) = self.ids.get(filter) else { return };
         let entry = self.entries.get_mut(id).expect("each filter has an entry");
         entry.ref_count -= 1;
+
         if entry.ref_count == 0 {
             self.entries.remove(id);
             self.ids.remove(filter);
-            filter.subscribed.iter().for_each(|selector| self.subscribed.remove(selector, id));
-            filter.readable.iter().for_each(|selector| self.readable.remove(selector, id));
+            for selector in &filter.subscribed {
+                self.subscribed.remove(selector, id);
+            }
+            for selector in &filter.readable {
+                self.readable.remove(selector, id);
+            }
         }
     }
 
-    /// The values of the filters that may [include](StreamFilter::includes) an update, each once, and whether that is certain.
-    /// It is, unless finding out would take too long.
+    /// Returns the value of each filter that may [include](StreamFilter::includes) an update, and whether it certainly
+    /// does. A match is uncertain only if the work budget ran out before the filter's selectors were tried.
     pub(crate) fn matching(&self, update: &Envelope) -> impl Iterator<Item = (&T, bool)> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
-        let readable = update.is_private().then(|| self.readable.matching(&topics));
+        let readable = if update.is_private() { Some(self.readable.matching(&topics)) } else { None };
         let certain = match &readable {
             Some(readable) => intersection([&subscribed.found, &readable.found]),
             None => subscribed.found.iter().copied().flatten().copied().collect(),
         };
-        let undecided = subscribed.undecided.into_iter().chain(readable.into_iter().flat_map(|one| one.undecided));
+
+        let undecided =
+            subscribed.undecided.into_iter().chain(readable.into_iter().flat_map(|matches| matches.undecided));
         let mut undecided: Vec<usize> = undecided.flatten().copied().filter(|id| !certain.contains(id)).collect();
         undecided.sort_unstable();
         undecided.dedup();
+
         let all = certain.into_iter().map(|id| (id, true)).chain(undecided.into_iter().map(|id| (id, false)));
         all.filter_map(|(id, is_certain)| Some((&self.entries.get(id)?.value, is_certain)))
     }
@@ -134,8 +154,8 @@ impl<T> FilterIndex<T> {
     }
 }
 
-/// The filter ids in both unions. Iterates over the smaller one: all users may subscribe to a topic that only one of
-/// them may read.
+/// Intersects two unions of sets of filter ids. Iterates over the smaller union, since all users may subscribe to a
+/// topic that only one of them may read.
 fn intersection(mut unions: [&[&FilterIds]; 2]) -> FilterIds {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;

@@ -10,7 +10,7 @@
 //!
 //! - No input from a publisher or subscriber can inject an SSE field or event into a stream.
 //! - Matching takes time linear in the length of the topic.
-//! - An update meets few selectors besides those that match it, and a selector few updates.
+//! - Indexes avoid most comparisons between selectors and updates that don't match.
 //!
 //! Nothing here does I/O, or knows HTTP or tokens.
 

@@ -1,4 +1,4 @@
-//! What selectors and searches cost beside those of many other clients.
+//! Tests that the cost of matching and searching stays low when there are many other clients.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use super::tests::{CASES, parse, private, selectors, update};
 use super::*;
 use crate::domain::Position;
 
-/// A selector for the user `#`, and a topic that it matches.
+/// Pairs of a selector and a topic that it matches. `#` is replaced with a user's number.
 const PER_USER: [(Syntax, &str, &str); 7] = [
     (Syntax::Template, "/users/#/{x}", "/users/#/1"),
     (Syntax::Template, "/rooms/{room}/users/#", "/rooms/x/users/#"),
@@ -18,17 +18,21 @@ const PER_USER: [(Syntax, &str, &str); 7] = [
     (Syntax::UrlPattern, "/orders/:id\\?user=#", "/orders/x?user=#"),
 ];
 
-fn of(user: u64, text: &str) -> String {
+fn for_user(user: u64, text: &str) -> String {
     text.replace('#', &user.to_string())
 }
 
-/// The updates that a search includes, and its work.
+/// Returns the positions of the updates that the filter includes, and the number of lookups and candidates that it took
+/// to find them.
 fn search(index: &UpdateIndex, filter: &StreamFilter, upto: u64) -> (Vec<u64>, usize) {
-    let (mut after, mut found, mut work) = (Position::ZERO, Vec::new(), 0);
+    let mut after = Position::ZERO;
+    let mut found = Vec::new();
+    let mut work = 0;
     while after.get() < upto {
         let Candidates { updates, searched, lookups } = index.candidates(filter, after, Position::new(upto));
         found.extend(updates.iter().filter(|(_, update)| filter.includes(update)).map(|(position, _)| position.get()));
-        (after, work) = (searched, work + lookups + updates.len());
+        after = searched;
+        work += lookups + updates.len();
     }
     (found, work)
 }
@@ -38,9 +42,9 @@ fn an_update_meets_few_selectors_of_other_users() {
     for (syntax, selector, topic) in PER_USER {
         let mut index = SelectorIndex::default();
         for user in 0..100 {
-            index.insert(&parse(syntax, &of(user, selector)).expect("a selector"), 0);
+            index.insert(&parse(syntax, &for_user(user, selector)).expect("a selector"), 0);
         }
-        let topic = of(77, topic);
+        let topic = for_user(77, topic);
         assert_eq!(index.matching(&[Topic::new(&topic)]).found.len(), 1, "{selector}");
         assert!(index.candidates(&Topic::new(&topic)).count() < 10, "{selector}");
     }
@@ -51,8 +55,8 @@ fn a_search_meets_few_updates_of_other_users() {
     let all = || vec![parse(Syntax::Exact, "*").expect("a selector")];
     for (syntax, selector, topic) in PER_USER {
         let mut index = UpdateIndex::default();
-        (1..=1_000).for_each(|user| index.insert(Position::new(user), private(&[&of(user, topic)])));
-        let own = || vec![parse(syntax, &of(777, selector)).expect("a selector")];
+        (1..=1_000).for_each(|user| index.insert(Position::new(user), private(&[&for_user(user, topic)])));
+        let own = || vec![parse(syntax, &for_user(777, selector)).expect("a selector")];
         for filter in [StreamFilter::new(own(), all()), StreamFilter::new(all(), own())] {
             let (found, work) = search(&index, &filter, 1_000);
             assert_eq!(found, [777], "{selector}");
@@ -69,7 +73,7 @@ fn a_selector_takes_no_more_memory_than_its_estimate() {
     for (syntax, text) in PER_USER.map(|(syntax, text, _)| (syntax, text)).into_iter().chain(others).chain([complex]) {
         let mut index = FilterIndex::default();
         let mut subscribe = |users: std::ops::Range<u64>| {
-            let selectors = users.map(|user| parse(syntax, &of(user, text)).expect("a selector")).collect();
+            let selectors = users.map(|user| parse(syntax, &for_user(user, text)).expect("a selector")).collect();
             index.acquire(StreamFilter::new(selectors, Vec::new()), || ());
         };
         subscribe(0..1);
@@ -88,7 +92,9 @@ proptest! {
             prop::sample::select(&[1, 100]),
         ), 0..30),
     ) {
-        let (filter, mut index, mut expected) = (StreamFilter::new(subscribed, readable), UpdateIndex::default(), Vec::new());
+        let filter = StreamFilter::new(subscribed, readable);
+        let mut index = UpdateIndex::default();
+        let mut expected = Vec::new();
         for (position, (topic, field, words)) in (1..).zip(updates) {
             let other: String = (0..words).flat_map(|word| ["-".to_owned(), word.to_string()]).collect();
             let envelope = update(&[("topic", &other), ("topic", topic), (field, "on")]).expect("an update").envelope;

@@ -18,7 +18,7 @@ use super::{HubUrl, Topic, words};
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Syntax {
     Exact,
-    /// A URI template, which also matches its own text. An invalid one matches nothing else.
+    /// A URI template, which also matches its own text. An invalid template matches only its own text.
     Template,
     /// <https://urlpattern.spec.whatwg.org>
     UrlPattern,
@@ -79,13 +79,14 @@ pub(crate) struct Selector {
 #[derive(Debug)]
 struct Compiled {
     matcher: Matcher,
-    /// Words that all its topics have.
+    /// Words that occur in every topic that the selector matches.
     words: Box<[Box<str>]>,
     /// See [`Selector::weight`].
     weight: usize,
 }
 
-/// Of a selector with more, the last ones are kept: ids tend to come last.
+/// The maximum number of words by which a selector is indexed. The last words are kept, since distinctive ids tend to
+/// come last.
 const WORDS_MAX: usize = 8;
 
 #[derive(Debug)]
@@ -110,6 +111,7 @@ impl Selector {
         if !topic::is_valid(text) {
             return Err(SelectorError::Text);
         }
+
         let matcher = match syntax {
             _ if text == "*" => Matcher::Any,
             Syntax::Exact => Matcher::Exact,
@@ -118,6 +120,7 @@ impl Selector {
                 Matcher::url_pattern(text, &hub.base).map_err(|error| SelectorError::UrlPattern(error.to_string()))?
             }
         };
+
         let mut words = matcher.words();
         let words = words.drain(words.len().saturating_sub(WORDS_MAX)..).collect();
         Ok(Self {
@@ -132,8 +135,11 @@ impl Selector {
         match &self.compiled.matcher {
             Matcher::Any => true,
             Matcher::Exact => text == self.as_str(),
-            // A template compares text, but subscribers with URL patterns get the topic that the dots lead to.
-            Matcher::Template(template) => text == self.as_str() || template.matches(text) && !topic.has_dot_segment(),
+            // A template doesn't resolve `..`, but URL patterns do. Without this check, a token for `/a/{+rest}` could
+            // publish `/a/../b` to the subscribers of `/b`.
+            Matcher::Template(template) => {
+                text == self.as_str() || (template.matches(text) && !topic.has_dot_segment())
+            }
             Matcher::UrlPattern { pattern, base } => {
                 topic.path().is_some_and(|path| path.starts_with(path_prefix(pattern)))
                     && topic.urls(base).any(|url| pattern.test(UrlPatternMatchInput::Url(url)).unwrap_or(false))
@@ -145,7 +151,8 @@ impl Selector {
         &self.text
     }
 
-    /// About how often matching goes over the text of a topic, apart from comparing literal text.
+    /// The cost of a match, as the approximate number of passes over the topic's text. Comparing literal text is not
+    /// counted.
     pub(super) fn weight(&self) -> usize {
         self.compiled.weight
     }
@@ -154,7 +161,7 @@ impl Selector {
         self.syntax
     }
 
-    /// Whether it can match a topic that is a path with this prefix.
+    /// Whether the selector can match a topic that starts with `path`.
     pub(super) fn may_match_below(&self, path: &str) -> bool {
         self.literals().all(|literal| match literal {
             Literal::Exact(text) => text.starts_with(path),
@@ -163,7 +170,7 @@ impl Selector {
         })
     }
 
-    /// At least one.
+    /// Returns the literals that every matching topic contains. There is always at least one.
     pub(super) fn literals(&self) -> impl Iterator<Item = Literal<'_>> {
         let start = match &self.compiled.matcher {
             Matcher::Any => Literal::Prefix(""),
@@ -182,6 +189,7 @@ impl Selector {
 }
 
 impl Matcher {
+    /// Returns words that occur in every matching topic.
     fn words(&self) -> Vec<Box<str>> {
         match self {
             Self::Any | Self::Exact => Vec::new(),
@@ -189,7 +197,7 @@ impl Matcher {
             Self::UrlPattern { pattern, base } => {
                 let components = [pattern.hostname(), pattern.pathname(), pattern.search(), pattern.hash()];
                 let mut required = words::required(&components.map(words::outline_of_url_pattern).join("/"));
-                // A relative topic is matched as if it had the hub's host.
+                // A relative topic matches as if it had the hub's host, so it needn't contain the words of that host.
                 required.retain(|word| !words::of(base.host_str().unwrap_or_default()).any(|host| host == &**word));
                 required
             }
@@ -203,7 +211,8 @@ impl Matcher {
     }
 }
 
-/// The path of a pattern up to its first group. A slash before it belongs to the group, which may be optional.
+/// Returns the pattern's path up to its first group. A trailing slash is removed, because it belongs to the group,
+/// which may be optional.
 fn path_prefix(pattern: &UrlPattern<Regexp>) -> &str {
     let literal = pattern.pathname().split([':', '*', '(', '{', '\\']).next().unwrap_or_default();
     literal.strip_suffix('/').unwrap_or(literal)

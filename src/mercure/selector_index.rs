@@ -9,44 +9,51 @@ use crate::domain::lookup_hash;
 /// The ids of the [`StreamFilter`](super::StreamFilter)s that contain a selector.
 pub(super) type FilterIds = BTreeSet<usize>;
 
-/// Maps selectors to the filters that contain them. Each selector is filed under one of its [`Literal`]s: the one that has the
-/// fewest so far. A topic is matched only against selectors whose literal it has, and only once against each, however many
-/// filters share it.
+/// Maps selectors to the filters that contain them. Each selector is stored under one of its [`Literal`]s: the one
+/// whose bucket is smallest at insertion. A topic is matched only against the selectors whose literal it contains, and
+/// only once against each, however many filters share the selector.
 #[derive(Debug, Default)]
 pub(super) struct SelectorIndex {
-    /// By the hash of the literal.
+    /// The selectors with their filters, keyed by the hash of a literal. Each bucket is sorted by selector.
     buckets: HashMap<u64, Vec<(Selector, FilterIds)>>,
-    /// How many selectors are filed under prefixes of each length, and under those of paths. Finding all prefixes of a topic
-    /// takes one lookup for each length in use.
-    lengths: [BTreeMap<usize, usize>; 2],
+    /// How many selectors are stored under a [`Literal::Prefix`] of each length. Finding all prefixes of a topic takes
+    /// one lookup for each length in use.
+    prefix_lengths: BTreeMap<usize, usize>,
+    /// How many selectors are stored under a [`Literal::PathPrefix`] of each length.
+    path_prefix_lengths: BTreeMap<usize, usize>,
 }
 
-/// The filter ids of some selectors.
+/// The result of matching an update's topics against the index.
 #[derive(Debug)]
 pub(super) struct Matches<'a> {
+    /// The filters of each selector that matches.
     pub(super) found: Vec<&'a FilterIds>,
-    /// Of those that were not tried.
+    /// The filters of each selector that was not tried, because the work budget had run out.
     pub(super) undecided: Vec<&'a FilterIds>,
 }
 
-/// Bytes that matching goes over for one update: about a millisecond. Applying waits for it, and anyone who may subscribe can
-/// make up selectors that every update has to be tried against.
+/// The budget for matching one update, in bytes scanned, which takes about a millisecond. Matching delays the
+/// application of log entries, and any subscriber can add selectors that every update has to be tried against.
 const WORK_MAX: usize = 256 * 1024;
 
-/// What a wildcard costs however short the topic is.
-const WORK_MIN: usize = 32;
+/// The fixed cost of a wildcard, in addition to the length of the topic.
+const WILDCARD_BASE_WORK: usize = 32;
 
 impl SelectorIndex {
     pub(super) fn insert(&mut self, selector: &Selector, filter: usize) {
-        let load = |literal: &Literal<'_>| self.buckets.get(&lookup_hash(literal)).map_or(0, Vec::len);
+        let bucket_len = |literal: &Literal<'_>| self.buckets.get(&lookup_hash(literal)).map_or(0, Vec::len);
         let known = self.find(selector).map(|(literal, _)| literal);
-        let literal = known.or_else(|| selector.literals().min_by_key(load)).expect("a selector has a literal");
+        let literal = known.or_else(|| selector.literals().min_by_key(bucket_len)).expect("a selector has a literal");
+
         let bucket = self.buckets.entry(lookup_hash(literal)).or_insert_with(|| Vec::with_capacity(1));
         match bucket.binary_search_by(|(other, _)| other.cmp(selector)) {
-            Ok(at) => bucket.get_mut(at).expect("it was found").1.extend([filter]),
+            Ok(at) => {
+                let (_, filters) = bucket.get_mut(at).expect("it was found");
+                filters.insert(filter);
+            }
             Err(at) => {
                 bucket.insert(at, (selector.clone(), FilterIds::from([filter])));
-                self.count(literal, 1);
+                self.adjust_prefix_count(literal, 1);
             }
         }
     }
@@ -55,49 +62,60 @@ impl SelectorIndex {
         let Some((literal, at)) = self.find(selector) else { return };
         let key = lookup_hash(literal);
         let bucket = self.buckets.get_mut(&key).expect("it was found");
-        if bucket.get_mut(at).is_some_and(|(_, filters)| filters.remove(&filter) && filters.is_empty()) {
+        let Some((_, filters)) = bucket.get_mut(at) else { return };
+
+        let was_removed = filters.remove(&filter);
+        if was_removed && filters.is_empty() {
             bucket.remove(at);
             if bucket.is_empty() {
                 self.buckets.remove(&key);
             }
-            self.count(literal, -1);
+            self.adjust_prefix_count(literal, -1);
         }
     }
 
     /// Finds the selectors that match one of the topics, as far as [`WORK_MAX`] allows.
     pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Matches<'_> {
-        let (mut found, mut undecided, mut work_left) = (BTreeMap::new(), Vec::new(), WORK_MAX);
+        let mut found = BTreeMap::new();
+        let mut undecided = Vec::new();
+        let mut work_left = WORK_MAX;
+
         for topic in topics {
             for (selector, filters) in self.candidates(topic) {
-                let work = selector.weight() * (topic.as_str().len() + WORK_MIN);
+                let work = selector.weight() * (topic.as_str().len() + WILDCARD_BASE_WORK);
                 if work > work_left {
                     undecided.push(filters);
                 } else if !found.contains_key(&selector.identity()) {
                     work_left -= work;
-                    found.extend(selector.matches(topic).then(|| (selector.identity(), filters)));
+                    if selector.matches(topic) {
+                        found.insert(selector.identity(), filters);
+                    }
                 }
             }
         }
+
         Matches { found: found.into_values().collect(), undecided }
     }
 
-    /// The selectors whose literal the topic has.
+    /// Returns the selectors that are stored under one of the topic's literals. Only these can match it.
     pub(super) fn candidates(&self, topic: &Topic<'_>) -> impl Iterator<Item = &(Selector, FilterIds)> + use<'_> {
-        let [of_text, of_path] = &self.lengths;
-        let path = if of_path.is_empty() { None } else { topic.path() };
-        let literals = (topic.words().map(Literal::Word).chain([Literal::Exact(topic.as_str())]))
-            .chain(prefixes(topic.as_str(), of_text).map(Literal::Prefix))
-            .chain(path.into_iter().flat_map(|path| prefixes(path, of_path)).map(Literal::PathPrefix));
+        let path = if self.path_prefix_lengths.is_empty() { None } else { topic.path() };
+        let words = topic.words().map(Literal::Word);
+        let text_prefixes = prefixes(topic.as_str(), &self.prefix_lengths).map(Literal::Prefix);
+        let path_prefixes =
+            path.into_iter().flat_map(|path| prefixes(path, &self.path_prefix_lengths)).map(Literal::PathPrefix);
+        let literals = words.chain([Literal::Exact(topic.as_str())]).chain(text_prefixes).chain(path_prefixes);
+
         let keys: BTreeSet<u64> = literals.map(lookup_hash).filter(|key| self.buckets.contains_key(key)).collect();
         keys.into_iter().filter_map(|key| self.buckets.get(&key)).flatten()
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.buckets.is_empty() && self.lengths.iter().all(BTreeMap::is_empty)
+        self.buckets.is_empty() && self.prefix_lengths.is_empty() && self.path_prefix_lengths.is_empty()
     }
 
-    /// The literal that a selector is filed under, and its place in that bucket.
+    /// Returns the literal under which a selector is stored, and the selector's index in that bucket.
     fn find<'a>(&self, selector: &'a Selector) -> Option<(Literal<'a>, usize)> {
         selector.literals().find_map(|literal| {
             let bucket = self.buckets.get(&lookup_hash(literal))?;
@@ -105,13 +123,17 @@ impl SelectorIndex {
         })
     }
 
-    fn count(&mut self, literal: Literal<'_>, change: isize) {
-        let (lengths, prefix) = match (literal, &mut self.lengths) {
-            (Literal::Prefix(prefix), [lengths, _]) | (Literal::PathPrefix(prefix), [_, lengths]) => (lengths, prefix),
-            (Literal::Exact(_) | Literal::Word(_), _) => return,
+    fn adjust_prefix_count(&mut self, literal: Literal<'_>, change: isize) {
+        let (lengths, prefix) = match literal {
+            Literal::Prefix(prefix) => (&mut self.prefix_lengths, prefix),
+            Literal::PathPrefix(prefix) => (&mut self.path_prefix_lengths, prefix),
+            Literal::Exact(_) | Literal::Word(_) => return,
         };
+
         let count = lengths.remove(&prefix.len()).unwrap_or(0).saturating_add_signed(change);
-        lengths.extend((count > 0).then_some((prefix.len(), count)));
+        if count > 0 {
+            lengths.insert(prefix.len(), count);
+        }
     }
 }
 

@@ -20,7 +20,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(crate) struct ActiveSubscription {
     subscriber: String,
     syntax: Syntax,
-    /// The state indexes subscriptions by the field of this name.
+    /// The state machine indexes subscriptions by this JSON field, so it must not be renamed.
     selector: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<Value>,
@@ -67,21 +67,26 @@ struct Collection<'a> {
 
 impl ActiveSubscription {
     pub(crate) fn new(subscriber: &str, selector: &Selector, payload: Option<Value>) -> Self {
-        let (syntax, selector) = (selector.syntax(), selector.as_str().to_owned());
-        Self { subscriber: subscriber.to_owned(), syntax, selector, payload }
+        Self {
+            subscriber: subscriber.to_owned(),
+            syntax: selector.syntax(),
+            selector: selector.as_str().to_owned(),
+            payload,
+        }
     }
 
-    /// The data, and whether its payload is whole: one that is too large is [trimmed](MemberData::trimmed). `None` if the selector
-    /// alone is too large.
+    /// Encodes the subscription as presence data, and returns whether its payload is complete. An oversized payload is
+    /// [trimmed](MemberData::trimmed). Returns `None` if the subscription is too large even without a payload.
     pub(crate) fn into_member_data(mut self) -> Option<(MemberData, bool)> {
         if let Some(whole) = self.to_member_data() {
             return Some((whole, true));
         }
+
         let payload = self.payload.take()?;
-        let bare = self.to_member_data()?;
-        let room = MemberData::LEN_BYTES_MAX.saturating_sub(bare.as_str().len() + r#","payload":"#.len());
+        let without_payload = self.to_member_data()?;
+        let room = MemberData::LEN_BYTES_MAX.saturating_sub(without_payload.as_str().len() + r#","payload":"#.len());
         self.payload = MemberData::trimmed(payload, room);
-        Some((self.to_member_data().unwrap_or(bare), false))
+        Some((self.to_member_data().unwrap_or(without_payload), false))
     }
 
     fn to_member_data(&self) -> Option<MemberData> {
@@ -92,12 +97,12 @@ impl ActiveSubscription {
         serde_json::from_str(member_data).ok()
     }
 
-    /// The protocol version that its subscriber uses.
+    /// The protocol version that the subscriber uses.
     pub(super) fn version(&self) -> ProtocolVersion {
         if self.syntax == Syntax::Template { ProtocolVersion::V0 } else { ProtocolVersion::V1 }
     }
 
-    /// Its path, which is also the topic of its events.
+    /// The subscription's URL path, which is also the topic of its events.
     pub(super) fn id(&self) -> String {
         path_of(self.segments())
     }
@@ -129,7 +134,8 @@ impl ActiveSubscription {
     }
 }
 
-/// A path at or below `…/subscriptions`: all of them, those of a selector, or a single one.
+/// A path at or below `…/subscriptions`. It denotes all subscriptions, the subscriptions of one selector, or a single
+/// subscription.
 #[derive(Debug)]
 pub(crate) struct SubscriptionsPath(Vec<String>);
 
@@ -139,14 +145,15 @@ impl SubscriptionsPath {
         Self(segments.map(|segment| percent_decode_str(segment).decode_utf8_lossy().into_owned()).collect())
     }
 
-    /// The topic that a token has to be allowed to read.
+    /// The path as a Mercure topic. A request for the path needs a token that may read this topic.
     pub(crate) fn id(&self) -> String {
         path_of(self.0.iter().map(String::as_str))
     }
 
     /// The selector that the path names, and the subscriber if it names a single subscription. `None` for all subscriptions.
     pub(crate) fn selector_and_subscriber(&self) -> Option<(&str, Option<&str>)> {
-        let mut segments = self.0.iter().map(String::as_str).skip(usize::from(self.version()? == ProtocolVersion::V1));
+        let has_match_type = self.version()? == ProtocolVersion::V1;
+        let mut segments = self.0.iter().map(String::as_str).skip(usize::from(has_match_type));
         Some((segments.next()?, segments.next()))
     }
 
@@ -160,7 +167,8 @@ impl SubscriptionsPath {
         }
     }
 
-    /// The document at this path, given at least its subscriptions up to an event. `None` if there is none.
+    /// Renders the JSON document at this path. `all` must include the path's subscriptions as of `last_event_id`, and
+    /// may include others. Returns `None` if the path names a single subscription that doesn't exist.
     pub(crate) fn to_document(
         &self,
         all: impl Iterator<Item = ActiveSubscription>,
@@ -169,18 +177,21 @@ impl SubscriptionsPath {
     ) -> Option<String> {
         let is_single = matches!(self.selector_and_subscriber(), Some((_, Some(_))));
         let required = self.version();
-        let is_under_path = |one: &ActiveSubscription| {
-            required.is_none_or(|required| required == one.version()) && one.segments().take(self.0.len()).eq(&self.0)
+        let is_under_path = |subscription: &ActiveSubscription| {
+            required.is_none_or(|required| required == subscription.version())
+                && subscription.segments().take(self.0.len()).eq(&self.0)
         };
         let found: Vec<_> = all.filter(is_under_path).collect();
         if is_single {
             return Some(found.first()?.to_document(true, Some(last_event_id)));
         }
+
         let (context, kind, last_event_id) = match version {
             ProtocolVersion::V0 => (Some(CONTEXT), "Subscriptions", Some(last_event_id)),
             ProtocolVersion::V1 => (None, "subscriptions", None),
         };
-        let subscriptions = found.iter().map(|one| Document { context: None, ..one.document(true, None) }).collect();
+        let subscriptions =
+            found.iter().map(|subscription| Document { context: None, ..subscription.document(true, None) }).collect();
         let content = Collection { last_event_id, subscriptions };
         Some(to_json(&Document { context, id: self.id(), kind, content, payload: None }))
     }

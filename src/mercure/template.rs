@@ -20,17 +20,18 @@ pub(super) struct Template {
 /// What the text between braces expands to: nothing, or values with separators between them.
 #[derive(Debug)]
 struct Expression {
+    /// The character that begins a non-empty expansion, such as the slash of `{/id}`.
     first: Option<u8>,
     separator: u8,
     separators_max: usize,
-    /// In values, besides [`UNRESERVED`].
+    /// The characters that values may contain in addition to [`UNRESERVED`].
     allowed: &'static str,
 }
 
 impl Template {
     /// `None` if the text has no expression, or is not a valid template.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let literal = |text: &str| (!text.contains('}')).then(|| text.into());
+        let literal = |text: &str| if text.contains('}') { None } else { Some(text.into()) };
         let (prefix, rest) = text.split_once('{')?;
         let parts = rest.split('{').map(|part| {
             let (inside, after) = part.split_once('}')?;
@@ -39,23 +40,26 @@ impl Template {
         Some(Self { prefix: literal(prefix)?, rest: parts.collect::<Option<_>>()? })
     }
 
-    /// Takes time linear in the topic for each expression.
+    /// Whether the template can expand to `topic`. Each expression takes time linear in the topic's length.
     pub(super) fn matches(&self, topic: &str) -> bool {
         let Some(text) = topic.strip_prefix(&*self.prefix).map(str::as_bytes) else { return false };
         if !self.rest.last().is_some_and(|(_, suffix)| topic.ends_with(&**suffix)) {
             return false;
         }
+
         // The offsets up to which the parts so far can match, in order.
         let mut ends = vec![0];
         for (expression, literal) in &self.rest {
             ends = expression.ends(text, &ends);
             ends.retain(|end| text.get(*end..).is_some_and(|rest| rest.starts_with(literal.as_bytes())));
-            ends.iter_mut().for_each(|end| *end += literal.len());
+            for end in &mut ends {
+                *end += literal.len();
+            }
         }
         ends.last() == Some(&text.len())
     }
 
-    /// See [`super::words::required`].
+    /// Returns the template's text with a placeholder for each expression, as input for [`super::words::required`].
     pub(super) fn outline(&self) -> String {
         let rest = self.rest.iter().map(|(expression, literal)| {
             format!("{}{literal}", if expression.first.is_some() { DELIMITED } else { ANY })
@@ -65,7 +69,7 @@ impl Template {
 }
 
 impl Expression {
-    /// An operator, and variables (RFC 6570, appendix A).
+    /// Parses the text between braces: an optional operator, and a list of variables (RFC 6570, appendix A).
     fn parse(text: &str) -> Option<Self> {
         let variables = text.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(text);
         let is_exploded = variables.contains('*');
@@ -77,16 +81,21 @@ impl Expression {
             operator @ (b'.' | b'/') => (Some(operator), operator, if is_exploded { "=" } else { "" }),
             _ => (None, b',', if is_exploded { "=" } else { "" }),
         };
+
         let separators_max = if is_exploded { usize::MAX } else { variables.matches(',').count() };
         variables.split(',').all(is_variable).then_some(Self { first, separator, separators_max, allowed })
     }
 
-    /// The offsets at which an expansion can end that begins at one of `starts`. Both are in order.
+    /// Returns the offsets in `text` at which an expansion can end if it begins at one of `starts`. Both lists are
+    /// sorted.
     fn ends(&self, text: &[u8], starts: &[usize]) -> Vec<usize> {
-        let (mut ends, mut starts) = (Vec::new(), starts.iter().copied().peekable());
-        // For this offset and the next two: the fewest separators with which an expansion gets there.
+        let mut ends = Vec::new();
+        let mut starts = starts.iter().copied().peekable();
+        // For the current offset and the next two, the fewest separators that an expansion needs to reach it, or `None`
+        // if it is unreachable. Three entries suffice, because the longest step is a `%XX` escape.
         let mut reached: [Option<usize>; 3] = [None; 3];
         let fewest = |known: Option<usize>, other: Option<usize>| known.into_iter().chain(other).min();
+
         for at in starts.peek().copied().unwrap_or(usize::MAX)..=text.len() {
             let is_start = starts.next_if_eq(&at).is_some();
             let [here, next, second] = reached;
@@ -96,6 +105,8 @@ impl Expression {
             } else if starts.peek().is_none() && next.is_none() && second.is_none() {
                 break;
             }
+
+            // The separator counts after consuming one byte (`step`), or a three-byte `escape`.
             let (step, escape) = match text.get(at..).unwrap_or_default() {
                 [byte, ..] if is_start && self.first == Some(*byte) => (Some(0), None),
                 [b'%', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => (None, here),

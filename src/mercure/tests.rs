@@ -28,8 +28,16 @@ fn cursor(position: u64) -> Cursor {
 fn stored(update: &Update) -> Message {
     let NewMessage { value, headers, kind, end: closes_topic, .. } =
         update.to_message(IdempotencyKey::parse("k").expect("a key"), None);
-    let (position, topic, seq, created_at) = (Position::new(1), TopicName::hub(), Seq::new(1), Timestamp::default());
-    Message { position, topic, seq, created_at, value, headers, kind, end: closes_topic }
+    Message {
+        position: Position::new(1),
+        topic: TopicName::hub(),
+        seq: Seq::new(1),
+        created_at: Timestamp::default(),
+        value,
+        headers,
+        kind,
+        end: closes_topic,
+    }
 }
 
 /// Mercure topic selectors, each with topics that it matches and topics that it doesn't.
@@ -157,7 +165,7 @@ fn an_update_is_stored_and_sent_in_a_stable_form() {
 #[test]
 fn fuzz_forms() {
     let form = b"topic=https%3A%2F%2Fa.example%2Fb&topic=c&data=a%0D%0Ab+%C3%A9&private=on&id=x&type=t&retry=5";
-    // Compiles the expression for invisible characters.
+    // The first parse compiles a regular expression, which must not count against an input's allocation limit.
     Update::parse(form).expect("an update");
     Target { alloc_base_bytes: 1024 * 1024, alloc_per_input_byte: 64, ..Target::new("updates", vec![form.to_vec()]) }
         .run(|input| {
@@ -199,7 +207,9 @@ proptest! {
         streams in prop::collection::vec((selectors(), selectors(), any::<bool>()), 0..20),
         topics in prop::sample::subsequence(CASES.iter().flat_map(|case| case.2).copied().collect::<Vec<_>>(), 1..3),
     ) {
-        let (mut index, mut expected, update) = (FilterIndex::default(), BTreeSet::new(), private(&topics));
+        let mut index = FilterIndex::default();
+        let mut expected = BTreeSet::new();
+        let update = private(&topics);
         for (number, (subscribed, readable, has_ended)) in streams.into_iter().enumerate() {
             let (filter, &first) = index.acquire(StreamFilter::new(subscribed, readable), || number);
             if has_ended {

@@ -42,7 +42,7 @@ impl HubUrl {
         &self.text
     }
 
-    /// Whether a request with this `Host` was sent here.
+    /// Whether a request's `Host` header matches this URL's host and port.
     pub(crate) fn is_at(&self, host: &str) -> bool {
         self.origin().split_once("://").is_some_and(|(_, own)| own.eq_ignore_ascii_case(host))
     }
@@ -68,13 +68,14 @@ impl<'a> Topic<'a> {
         self.text
     }
 
-    /// The words of its text and, where that differs, of its URL.
+    /// Returns the words of the topic's text, and the words of its resolved URL if that differs from the text.
     pub(super) fn words(&self) -> impl Iterator<Item = &str> {
         let url = self.resolved().map(Url::as_str).filter(|url| *url != self.text);
         words::of(self.text).chain(url.into_iter().flat_map(words::of))
     }
 
-    /// Whether its path has `.` or `..` in a form that URLs resolve, so that it names something else than its text begins with.
+    /// Whether the topic's path has a `.` or `..` segment, even percent-encoded. Such a topic may resolve to a URL
+    /// outside of the prefix that its text begins with.
     pub(super) fn has_dot_segment(&self) -> bool {
         let path = self.text.split(['?', '#']).next().unwrap_or_default();
         let is_dots =
@@ -82,7 +83,7 @@ impl<'a> Topic<'a> {
         path.split(['/', '\\']).any(is_dots)
     }
 
-    /// Its path as a URL, if it is one.
+    /// The path of the topic's URL, or `None` if the topic is not a valid URL.
     pub(super) fn path(&self) -> Option<&str> {
         self.resolved().map(Url::path)
     }
@@ -90,14 +91,15 @@ impl<'a> Topic<'a> {
     /// The URLs to match. A relative topic resolves against the hub, and also matches any-host patterns without a port.
     pub(super) fn urls(&self, base: &Url) -> impl Iterator<Item = Url> {
         let is_relative = self.resolved().is_some_and(|url| url.host() == ANY_HUB.base.host());
-        is_relative.then(|| base.join(self.text).ok()).flatten().into_iter().chain(self.resolved().cloned())
+        let url_at_hub = if is_relative { base.join(self.text).ok() } else { None };
+        url_at_hub.into_iter().chain(self.resolved().cloned())
     }
 
     fn resolved(&self) -> Option<&Url> {
         self.resolved.get_or_init(|| ANY_HUB.base.join(self.text).ok()).as_ref()
     }
 
-    /// Whether only the hub may publish to it: it is at or below the hub's path, on any host.
+    /// Whether only the hub may publish to this topic, because it is at or below the hub's path, on any host.
     pub(super) fn is_reserved(&self) -> bool {
         let path = percent_decode_str(self.path().unwrap_or_default()).decode_utf8_lossy();
         path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

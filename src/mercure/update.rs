@@ -55,7 +55,7 @@ pub(crate) struct Update {
 /// The metadata of an update. Stored as message headers, so all values are strings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Envelope {
-    /// Newline-separated.
+    /// The update's topics, separated by newlines.
     topics: Box<str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     private: Option<Private>,
@@ -64,7 +64,7 @@ pub(crate) struct Envelope {
     pub(crate) id: Option<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry: Option<Box<str>>,
-    /// Stands for the rights of its publisher, unless that may publish everything.
+    /// A hash of the publisher's permissions, or `None` if the publisher may publish to all topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) publisher: Option<KeyScope>,
 }
@@ -76,7 +76,7 @@ enum Private {
 }
 
 impl Envelope {
-    /// As [`Update::of`], without reading the data.
+    /// Decodes only the envelope of a message, without parsing a published update's data.
     pub(crate) fn of(message: &Message) -> Option<Self> {
         serde_json::from_str(message.headers.as_str()).ok().or_else(|| Some(Update::of(message)?.envelope))
     }
@@ -95,8 +95,13 @@ impl Update {
     pub(crate) fn parse(form: &[u8]) -> Result<Self, UpdateError> {
         // The form parser would silently replace invalid UTF-8.
         percent_decode(form).decode_utf8().map_err(|_| UpdateError::Encoding)?;
+
         let mut topics = Vec::new();
-        let [mut data, mut private, mut id, mut kind, mut retry] = [const { None }; 5];
+        let mut data = None;
+        let mut private = None;
+        let mut id = None;
+        let mut kind = None;
+        let mut retry = None;
         for (name, value) in form_urlencoded::parse(form) {
             match &*name {
                 "topic" if topics.len() == TOPICS_MAX => return Err(UpdateError::TopicCount),
@@ -110,12 +115,14 @@ impl Update {
                 _ => {}
             }
         }
+
         if topics.is_empty() {
             return Err(UpdateError::TopicCount);
         }
         if kind.as_deref() == Some(HUB_TYPE) {
             return Err(UpdateError::ReservedType);
         }
+
         let retry = retry.map(|retry| retry.parse::<u64>()).transpose().map_err(|_| UpdateError::Retry)?;
         let envelope = Envelope {
             topics: topics.join("\n").into(),
@@ -135,7 +142,9 @@ impl Update {
             Headers::from_raw(&to_raw_value(envelope).expect("only strings")).expect("all values are strings")
         };
         let mut message = NewMessage::new(value, headers(&self.envelope), self.kind.clone(), Some(key));
-        // Not part of the fingerprint, so that a retry matches what an older node has stored.
+
+        // Add the publisher after the fingerprint is computed, so that a retry matches what an older release has
+        // stored.
         if publisher.is_some() {
             message.headers = headers(&Envelope { publisher, ..self.envelope.clone() });
         }
@@ -147,6 +156,7 @@ impl Update {
         if let Some(active) = message.headers.presence_change() {
             return Some(Self::for_subscription(&ActiveSubscription::from_json(message.value.as_str())?, active));
         }
+
         let envelope = serde_json::from_str(message.headers.as_str()).ok()?;
         Some(Self { envelope, kind: message.kind.clone(), data: serde_json::from_str(message.value.as_str()).ok()? })
     }
@@ -160,20 +170,25 @@ impl Update {
                 retry: None,
                 publisher: None,
             },
-            kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.version() == ProtocolVersion::V1),
+            kind: match subscription.version() {
+                ProtocolVersion::V0 => None,
+                ProtocolVersion::V1 => EventType::parse(HUB_TYPE).ok(),
+            },
             data: subscription.to_document(active, None),
         }
     }
 
-    /// Its id, once it is stored at this cursor.
+    /// Returns the id that the publisher has set, or else an id derived from the `cursor` at which the update is
+    /// stored.
     pub(crate) fn id(&self, cursor: Cursor) -> Cow<'_, str> {
         self.envelope.id.as_deref().map_or_else(|| event_id::format(cursor).into(), Cow::Borrowed)
     }
 
-    /// Encodes it as a Server-Sent Event.
+    /// Encodes the update as a Server-Sent Event.
     pub(crate) fn encode(&self, cursor: Cursor, out: &mut String) {
         // Writing to a `String` can't fail.
         let mut field = |name: &str, value: &str| _ = writeln!(out, "{name}: {value}");
+
         if let Some(kind) = &self.kind {
             field("event", kind.as_str());
         }
@@ -181,7 +196,9 @@ impl Update {
             field("retry", retry);
         }
         field("id", &self.id(cursor));
-        self.data.split("\r\n").flat_map(|text| text.split(['\r', '\n'])).for_each(|line| field("data", line));
+        for line in self.data.split("\r\n").flat_map(|text| text.split(['\r', '\n'])) {
+            field("data", line);
+        }
         out.push('\n');
     }
 }
@@ -196,7 +213,7 @@ fn parse_topic(text: Cow<'_, str>) -> Result<Cow<'_, str>, UpdateError> {
     Ok(text)
 }
 
-/// An id must survive the round trip through the `Last-Event-ID` header.
+/// Validates a publisher's id, which must survive the round trip through the `Last-Event-ID` header.
 fn parse_id(text: &str) -> Result<Box<str>, UpdateError> {
     let fits_header =
         text.len() <= ID_BYTES_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) && text.trim() == text;

@@ -1,4 +1,4 @@
-//! Finds the updates in the hub's history that a stream gets, without looking at those of every other client.
+//! Finds a stream's updates in the hub's history, without scanning the updates for all other clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,18 +7,22 @@ use super::selector::Literal;
 use super::{Envelope, Selector, StreamFilter};
 use crate::domain::{Position, lookup_hash};
 
-/// Bounds the memory of an update. One with more words is a candidate for every pattern.
+/// The maximum number of words by which an update is indexed, which bounds its memory. An update with more words is a
+/// candidate for every pattern.
 const WORDS_MAX: usize = 64;
 
-/// The most candidates that one search returns, and the lookups after which it ends early.
+/// The maximum number of candidates that one search returns.
 const CANDIDATES_MAX: usize = 256;
+
+/// A search ends early after this many index lookups.
 const LOOKUPS_MAX: usize = 8_192;
 
 /// An inverted index of updates.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateIndex {
     envelopes: BTreeMap<Position, Arc<Envelope>>,
-    /// By the hash of a [`Key`]. Hashes may collide, so each hit is checked against its envelope.
+    /// Pairs of a [`Key`]'s hash and the position of an update with that key. Hashes may collide, so each hit must be
+    /// checked against its envelope.
     postings: BTreeSet<(u64, Position)>,
 }
 
@@ -34,13 +38,14 @@ enum Key<'a> {
 /// The result of a search.
 #[derive(Debug)]
 pub(crate) struct Candidates {
-    /// They include all updates that pass the filter, up to `searched`.
+    /// A superset of the updates that pass the filter, up to `searched`.
     pub(crate) updates: Vec<(Position, Arc<Envelope>)>,
+    /// The position up to which the search is complete.
     pub(crate) searched: Position,
     pub(crate) lookups: usize,
 }
 
-/// Some selectors, each with the position before which it can match no more updates.
+/// Selectors, each with a lower bound for the position of the next update that it matches.
 type Heads<'a> = Vec<(&'a Selector, Position)>;
 
 const NEVER: Position = Position::new(u64::MAX);
@@ -57,42 +62,52 @@ impl UpdateIndex {
         }
     }
 
-    /// The next updates after `after` to which their publishers may have given this id.
+    /// Returns the next updates after `after` that may have this publisher-assigned id. The caller must compare the
+    /// ids, since hashes can collide.
     pub(crate) fn with_id(&self, id: &str, after: Position) -> Vec<(Position, Arc<Envelope>)> {
         let positions = self.postings(Key::Id(id), after.next());
         positions.filter_map(|position| self.update(position)).take(CANDIDATES_MAX).collect()
     }
 
-    /// The next updates after `after`, and up to `upto`, that may pass a filter. It leapfrogs between what the filter
-    /// subscribes to and what it may read, since either may be the part that is the client's own.
+    /// Returns the next updates after `after`, and up to `upto`, that may pass a filter. This is a leapfrog join of the
+    /// subscribed and the readable selectors, since either side may be the more selective one.
     pub(crate) fn candidates(&self, filter: &StreamFilter, after: Position, upto: Position) -> Candidates {
         let [mut subscribed, mut readable] = filter
             .selectors()
             .map(|selectors| selectors.iter().map(|selector| (selector, after)).collect::<Heads<'_>>());
-        let (mut updates, mut lookups, mut from) = (Vec::new(), 0, after.next());
+        let mut updates = Vec::new();
+        let mut lookups = 0;
+        let mut from = after.next();
+
         while from <= upto && updates.len() < CANDIDATES_MAX && lookups < LOOKUPS_MAX {
-            let wanted = self.next_of_any(&mut subscribed, from, &mut lookups);
-            let next = self.next(Key::Public, wanted).min(self.next_of_any(&mut readable, wanted, &mut lookups));
-            if next == wanted && next <= upto {
-                updates.extend(self.update(next));
-                from = next.next();
+            let next_subscribed = self.advance_heads(&mut subscribed, from, &mut lookups);
+            let next_public = self.next(Key::Public, next_subscribed);
+            let next_readable = next_public.min(self.advance_heads(&mut readable, next_subscribed, &mut lookups));
+            if next_readable == next_subscribed && next_readable <= upto {
+                updates.extend(self.update(next_readable));
+                from = next_readable.next();
             } else {
-                from = next;
+                from = next_readable;
             }
         }
+
         Candidates { updates, searched: upto.min(Position::new(from.get() - 1)), lookups }
     }
 
-    /// No update from `from` on that one of the selectors matches comes before the result.
-    fn next_of_any(&self, heads: &mut Heads<'_>, from: Position, lookups: &mut usize) -> Position {
+    /// Advances `heads` to `from`, and returns a lower bound for the next position that any of their selectors matches.
+    fn advance_heads(&self, heads: &mut Heads<'_>, from: Position, lookups: &mut usize) -> Position {
         for (selector, head) in heads.iter_mut().filter(|(_, head)| *head < from) {
-            let first = self.envelopes.range(from..).next().map_or(NEVER, |(position, _)| *position);
-            *head = selector.literals().inspect(|_| *lookups += 1).fold(first, |at, literal| match literal {
-                Literal::Exact(topic) => self.next(Key::Topic(topic), at),
-                Literal::Word(word) => self.next(Key::Word(word), at).min(self.next(Key::ManyWords, at)),
-                Literal::Prefix(_) | Literal::PathPrefix(_) => at,
-            });
+            *head = self.envelopes.range(from..).next().map_or(NEVER, |(position, _)| *position);
+            for literal in selector.literals() {
+                *lookups += 1;
+                *head = match literal {
+                    Literal::Exact(topic) => self.next(Key::Topic(topic), *head),
+                    Literal::Word(word) => self.next(Key::Word(word), *head).min(self.next(Key::ManyWords, *head)),
+                    Literal::Prefix(_) | Literal::PathPrefix(_) => *head,
+                };
+            }
         }
+
         heads.iter().map(|(_, head)| *head).min().unwrap_or(NEVER)
     }
 
@@ -110,6 +125,7 @@ impl UpdateIndex {
     }
 }
 
+/// Returns the hashes of all keys under which an update is indexed.
 fn keys(envelope: &Envelope) -> Vec<u64> {
     let mut words = BTreeSet::new();
     for topic in envelope.topics() {
@@ -119,6 +135,7 @@ fn keys(envelope: &Envelope) -> Vec<u64> {
             break;
         }
     }
+
     let others = [envelope.id.as_deref().map(Key::Id), (!envelope.is_private()).then_some(Key::Public)];
     let topics = envelope.topics().map(|topic| Key::Topic(topic.as_str()));
     topics.chain(others.into_iter().flatten()).map(lookup_hash).chain(words).collect()

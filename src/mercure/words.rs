@@ -1,34 +1,41 @@
-//! The words of topics and selectors, by which both are indexed. A word is a run of letters and digits between other characters.
+//! Splits topics and selectors into the words by which they are indexed. A word is a run of letters and digits.
+//!
+//! The *outline* of a selector is its literal text, with a placeholder character for each variable part.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// In an outline: any text.
+/// The placeholder for a variable part that matches any text.
 pub(super) const ANY: char = '\0';
 
-/// In an outline: nothing, or any text that begins with a delimiter.
+/// The placeholder for a variable part that is empty or begins with a delimiter.
 pub(super) const DELIMITED: char = '\u{1}';
 
 pub(super) fn of(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_delimiter).filter(|word| !word.is_empty())
 }
 
-/// The words that all texts of a form have. Its outline is its literal text, with a placeholder for each variable part.
+/// Returns the words that occur in every text that matches the outline.
 pub(super) fn required(outline: &str) -> Vec<Box<str>> {
-    // A placeholder that may continue a word is taken as a letter. Whether `DELIMITED` does depends on what follows it.
+    // A word that touches a placeholder may be longer in the topic, so it is not required. The exception is a word
+    // before `DELIMITED`, if a delimiter or the end follows that placeholder. Scan backwards to see what follows.
     let mut reversed = String::new();
     for letter in outline.chars().rev() {
         let ends_word = letter == DELIMITED && reversed.chars().next_back().is_none_or(is_delimiter);
         reversed.push(if letter == DELIMITED { ANY } else { letter });
-        reversed.extend(ends_word.then_some('/'));
+        if ends_word {
+            reversed.push('/');
+        }
     }
+
     let outline: String = reversed.chars().rev().collect();
     of(&outline).filter(|word| !word.contains(ANY)).map(Box::from).collect()
 }
 
 /// The outline of one component of a URL pattern, as the parser has normalized it.
 pub(super) fn outline_of_url_pattern(component: &str) -> String {
-    let (mut outline, mut letters) = (String::new(), component.chars().peekable());
+    let mut outline = String::new();
+    let mut letters = component.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => outline.extend(letters.next()),
@@ -40,6 +47,7 @@ pub(super) fn outline_of_url_pattern(component: &str) -> String {
             _ => outline.push(letter),
         }
     }
+
     // A slash before a group belongs to it, and the group may be optional.
     outline.replace(&format!("/{ANY}"), &DELIMITED.to_string())
 }
@@ -49,7 +57,9 @@ fn skip_group(first: char, letters: &mut Peekable<Chars<'_>>) {
     if first == ':' {
         while letters.next_if(|next| !is_delimiter(*next) || matches!(next, '_' | '$')).is_some() {}
     }
-    let (mut parentheses, mut is_in_braces) = (usize::from(first == '('), first == '{');
+
+    let mut parentheses = usize::from(first == '(');
+    let mut is_in_braces = first == '{';
     while (parentheses > 0 || is_in_braces)
         && let Some(letter) = letters.next()
     {
