@@ -1,7 +1,8 @@
-//! Compares a message with all that the nodes have reported of a user.
+//! Decides whether a message was sent to a user, from the reports of all nodes.
 //!
-//! The first of these decides: a stream has written it, has reported it as lost, has yet to reach it, or began after it. Otherwise
-//! the present comes before the past: the streams that the user has outrank those that have ended, and earlier refusals.
+//! The first case that applies gives the verdict: a stream has written the message, has reported it as lost, has yet to
+//! reach it, or began after it. If none applies, the user's current streams take precedence over ended streams and
+//! earlier refusals.
 
 use super::record::Time;
 use super::report::answered;
@@ -14,16 +15,17 @@ use crate::domain::{NodeId, Timestamp};
 pub(super) struct Evidence<'a> {
     message: &'a Published,
     reports: &'a Reports,
+    /// The last node that was removed from the cluster, and an upper bound for the time of its removal.
     removal: Option<(NodeId, Timestamp)>,
-    /// Open and ended ones, in the order in which they opened.
+    /// The user's open and ended streams, in the order in which they opened.
     streams: Vec<Stream<'a>>,
 }
 
-/// Something that has kept the user from the topic.
+/// Something that kept the user from reading the topic: an ended stream, a narrowed stream or a refused request.
 struct Obstacle {
     time: Timestamp,
-    /// False if the user has gone on to other topics since.
-    holds: bool,
+    /// Whether this still explains the missing message. It doesn't if the user has since moved on to other topics.
+    still_applies: bool,
     verdict: Verdict,
 }
 
@@ -36,48 +38,61 @@ impl<'a> Evidence<'a> {
         if let Some(written) = self.written() {
             return written;
         }
-        let cause = self.gap().or_else(|| self.backlog()).or_else(|| self.late_start()).or_else(|| self.kept_out());
-        match (self.blind_spot().or_else(|| self.removed_node()), cause) {
+
+        let cause =
+            self.gap().or_else(|| self.backlog()).or_else(|| self.late_start()).or_else(|| self.not_subscribed());
+        match (self.incomplete_records().or_else(|| self.removed_node()), cause) {
             (None, Some(cause)) => cause,
             (None, None) => self.never_connected(),
-            (Some(blind), None) => blind,
-            (Some(blind), Some(cause)) => blind.over(&cause),
+            (Some(doubt), None) => doubt,
+            (Some(doubt), Some(cause)) => doubt.qualifying(&cause),
         }
     }
 
+    /// Returns a verdict if a stream has written the message, or may have.
     fn written(&self) -> Option<Verdict> {
         let written = self.streams.iter().filter_map(|stream| stream.written(self.message));
         let best = written.max_by_key(|verdict| verdict.outcome == Outcome::Sent)?;
-        // A write to a connection that is already lost succeeds, too.
+
+        // A write can succeed on a connection that is already lost, so a gap on another stream casts doubt on it.
         if let Some(gap) = self.gap() {
             return Some(Verdict::unknown(gap.cause, format!("{}, but for another stream, {}", best.text, gap.text)));
         }
         if best.outcome != Outcome::Sent {
             return Some(best);
         }
-        let doubt = self.lacking().map(|stream| format!("But {stream}, perhaps in another tab or device, may lack it"));
-        Some(best.and(doubt).and(Some("A proxy can buffer the message, or hide that a device has lost its network")))
+
+        let doubt = self
+            .stream_that_may_lack_message()
+            .map(|stream| format!("But {stream}, perhaps in another tab or device, may lack it"));
+        let caveat = "A proxy can buffer the message, or hide that a device has lost its network";
+        Some(best.with_sentence(doubt).with_sentence(Some(caveat)))
     }
 
     /// A stream whose client may lack the message, although another stream has sent it.
-    fn lacking(&self) -> Option<&Stream<'a>> {
+    fn stream_that_may_lack_message(&self) -> Option<&Stream<'a>> {
         let message = self.message;
         let (senders, others): (Vec<_>, Vec<_>) = self
             .streams
             .iter()
             .partition(|stream| stream.written(message).is_some_and(|verdict| verdict.outcome == Outcome::Sent));
+
         others.into_iter().rfind(|stream| match stream.end {
-            None => !(stream.starts_after(message) && senders.iter().any(|sender| stream.may_resume(sender, message))),
+            None => {
+                let resumes_sender =
+                    stream.starts_after(message) && senders.iter().any(|sender| stream.may_resume(sender, message));
+                !resumes_sender
+            }
             Some(_) => {
-                stream.is_stalled
-                    && stream.outlasts(message)
-                    && !senders.iter().any(|sender| sender.may_resume(stream, message))
+                let is_resumed_by_sender = senders.iter().any(|sender| sender.may_resume(stream, message));
+                stream.is_stalled && stream.outlasts(message) && !is_resumed_by_sender
             }
         })
     }
 
-    /// Why a stream that has sent the message might be missing from the reports.
-    fn blind_spot(&self) -> Option<Verdict> {
+    /// Returns an "unknown" verdict if a node's report is missing or incomplete, and so may omit a stream that sent the
+    /// message.
+    fn incomplete_records(&self) -> Option<Verdict> {
         self.reports.iter().find_map(|(node, report)| {
             let unknown = |cause, text: &str| Some(Verdict::unknown(cause, format!("node {node} {text}")));
             let Some(report) = report else { return unknown(Cause::Unanswered, "didn't answer") };
@@ -97,7 +112,8 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// It has taken its records with it.
+    /// Returns an "unknown" verdict if a node may have been removed since the message was published, because its
+    /// records are gone.
     fn removed_node(&self) -> Option<Verdict> {
         let (node, _) = self.removal.filter(|(_, time)| *time >= self.message.not_before)?;
         Some(Verdict::unknown(Cause::Removed, format!("node {node} was removed, and may have sent it before")))
@@ -113,24 +129,29 @@ impl<'a> Evidence<'a> {
         Verdict::not_sent(Cause::NeverConnected, text)
     }
 
+    /// Returns a verdict if a stream has reported the message as lost.
     fn gap(&self) -> Option<Verdict> {
         let (stream, loss) = self.streams.iter().find_map(|stream| Some((stream, stream.loss(self.message)?)))?;
-        let back = stream.coverage.opened;
-        let ends = self.readers().filter(|other| !other.starts_after(self.message)).filter_map(|other| other.end);
-        let text = match (loss, ends.map(|end| end.time).filter(|time| *time < back).max()) {
+        let returned_at = stream.coverage.opened;
+        let ends =
+            self.streams_with_topic().filter(|other| !other.starts_after(self.message)).filter_map(|other| other.end);
+        let left_at = ends.map(|end| end.time).filter(|time| *time < returned_at).max();
+
+        let text = match (loss, left_at) {
             (Loss::Overrun, _) => format!("{stream} was read too slowly, and the message expired"),
             (Loss::Deleted, _) => format!("the message was deleted with its topic before {stream} reached it"),
-            (Loss::Expired | Loss::ForeignCursor, Some(left)) => {
-                format!("the user was away from {} to {}, and the message expired", Time(left), Time(back))
+            (Loss::Expired | Loss::ForeignCursor, Some(left_at)) => {
+                format!("the user was away from {} to {}, and the message expired", Time(left_at), Time(returned_at))
             }
             (Loss::Expired | Loss::ForeignCursor, None) => format!("the message expired before {stream} reached it"),
         };
-        Some(Verdict::not_sent(Cause::Gap, text).and(Some("A gap reported it")))
+        Some(Verdict::not_sent(Cause::Gap, text).with_sentence(Some("A gap reported it")))
     }
 
-    /// An open stream has yet to get to the message.
+    /// Returns a verdict if an open stream has not reached the message yet.
     fn backlog(&self) -> Option<Verdict> {
-        let stream = self.readers().rfind(|stream| stream.end.is_none() && !stream.starts_after(self.message))?;
+        let stream =
+            self.streams_with_topic().rfind(|stream| stream.end.is_none() && !stream.starts_after(self.message))?;
         let node = stream.node;
         Some(if stream.is_stalled {
             let text = format!("{stream} has stalled, and node {node} waits for its connection to take data");
@@ -142,34 +163,45 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// The user has got the topic, but not from far enough back. Those that resume this stream won't have the message either.
+    /// Returns a verdict if a stream of the topic started after the message. Streams that resume it won't get the
+    /// message either.
     fn late_start(&self) -> Option<Verdict> {
-        let stream = self.readers().find(|stream| stream.starts_after(self.message))?;
+        let stream = self.streams_with_topic().find(|stream| stream.starts_after(self.message))?;
         let verdict = Verdict::not_sent(Cause::SubscribedLater, format!("{stream} began after the message"));
-        Some(verdict.and(earlier(self.obstacles().filter(|obstacle| obstacle.time <= stream.coverage.opened))))
+        let earlier = self.obstacles().filter(|obstacle| obstacle.time <= stream.coverage.opened);
+        Some(verdict.with_sentence(describe_latest(earlier)))
     }
 
-    /// No stream has the topic, except for those that have ended too early.
-    fn kept_out(&self) -> Option<Verdict> {
-        let holding = self.obstacles().filter(|obstacle| obstacle.holds).max_by_key(|obstacle| obstacle.time);
-        holding.map(|obstacle| obstacle.verdict).or_else(|| Some(self.other_topics()?.and(earlier(self.obstacles()))))
+    /// Explains why the user wasn't reading the topic: with the latest obstacle that still applies, or else with the
+    /// other topics that they asked for.
+    fn not_subscribed(&self) -> Option<Verdict> {
+        let latest = self.obstacles().filter(|obstacle| obstacle.still_applies).max_by_key(|obstacle| obstacle.time);
+        match latest {
+            Some(obstacle) => Some(obstacle.verdict),
+            None => Some(self.other_topics()?.with_sentence(describe_latest(self.obstacles()))),
+        }
     }
 
     fn obstacles(&self) -> impl Iterator<Item = Obstacle> {
-        let ended = self.readers().filter_map(|stream| self.early_end(stream));
-        let narrowed = self.others().filter_map(|stream| self.narrowing(stream));
-        ended
-            .chain(narrowed)
-            .chain(self.refusals().filter_map(|(node, time, refusal)| self.denial(node, time, refusal)))
+        let ended = self.streams_with_topic().filter_map(|stream| self.early_end(stream));
+        let narrowed = self.streams_without_topic().filter_map(|stream| self.narrowing(stream));
+        let refused = self.refusals().filter_map(|(node, time, refusal)| self.denial(node, time, refusal));
+        ended.chain(narrowed).chain(refused)
     }
 
+    /// Returns an obstacle if the stream ended before it reached the message.
     fn early_end(&self, stream: &Stream<'_>) -> Option<Obstacle> {
-        let end = stream.end.filter(|_| !stream.starts_after(self.message))?;
+        let end = stream.end?;
+        if stream.starts_after(self.message) {
+            return None;
+        }
+
         let has_outlasted = stream.outlasts(self.message);
         let was_replaying = matches!(end.reason, EndReason::ReplayLimit | EndReason::Unreadable);
         if self.message.topic.is_hub() && has_outlasted && !was_replaying && !stream.is_stalled {
-            return Some(Obstacle { time: end.time, holds: true, verdict: stream.unmatched() });
+            return Some(Obstacle { time: end.time, still_applies: true, verdict: stream.unmatched() });
         }
+
         let cause = match end.reason {
             EndReason::Stalled => Cause::Stalled,
             EndReason::Expired => Cause::TokenExpired,
@@ -182,33 +214,46 @@ impl<'a> Evidence<'a> {
             | EndReason::Unreadable
             | EndReason::Stopping => Cause::Away,
         };
-        // A misspelt name is usually one that the token doesn't allow.
-        let has_tried_others = cause == Cause::Away && self.refused_others().any(|(time, _)| time >= end.time);
-        let holds = has_outlasted || self.present().next().is_none() && !has_tried_others;
+
+        // Refused requests count as asking for other topics, since a token usually doesn't allow a misspelt name.
+        let has_tried_others =
+            cause == Cause::Away && self.refusals_for_other_topics().any(|(time, _)| time >= end.time);
+        let has_moved_on = has_tried_others || self.current_streams_without_topic().next().is_some();
+        let still_applies = has_outlasted || !has_moved_on;
         let text = format!("the user's last stream with the topic ended at {}, {end}", Time(end.time));
-        Some(Obstacle { time: end.time, holds, verdict: Verdict::not_sent(cause, text) })
+        Some(Obstacle { time: end.time, still_applies, verdict: Verdict::not_sent(cause, text) })
     }
 
+    /// Returns an obstacle if the stream asked for the topic, but its token allowed only other topics.
     fn narrowing(&self, stream: &Stream<'_>) -> Option<Obstacle> {
         let time = stream.coverage.opened;
         stream.events().find_map(|event| {
             let Event::Opened { asked, narrowed: Some(reads), .. } = event else { return None };
+            if asked.includes(&self.message.topic) != Some(true) {
+                return None;
+            }
+
             let text = format!("the stream asked for {asked}, but its token or ticket allows only {reads}");
-            let holds = stream.end.is_none() || !self.has_other_stream_after(time);
+            let still_applies = stream.end.is_none() || !self.has_other_stream_after(time);
             let verdict = Verdict::not_sent(Cause::Narrowed, text);
-            asked.includes(&self.message.topic)?.then_some(Obstacle { time, holds, verdict })
+            Some(Obstacle { time, still_applies, verdict })
         })
     }
 
+    /// Returns an obstacle if the refused request may have included the topic.
     fn denial(&self, node: NodeId, time: Timestamp, refusal: &Refusal) -> Option<Obstacle> {
         let Refusal { asked, reason, .. } = refusal;
         let topic = &self.message.topic;
         let may_include_topic = match reason {
             RefusalReason::Forbidden(name) if name.includes(topic) => true,
-            // A request whose topics aren't known counts until the user gets a stream.
+            // A request with unknown topics is relevant only if the user has opened no stream since.
             _ if asked.is_empty() => self.streams.iter().all(|stream| stream.coverage.opened < time),
             _ => asked.includes(topic) != Some(false),
         };
+        if !may_include_topic {
+            return None;
+        }
+
         let cause = match reason {
             RefusalReason::Expired => Cause::TokenExpired,
             RefusalReason::Revoked => Cause::TokenRevoked,
@@ -216,83 +261,96 @@ impl<'a> Evidence<'a> {
             RefusalReason::Limit(_) => Cause::Limit,
             RefusalReason::NotServing | RefusalReason::Other(_) => Cause::Refused,
         };
-        // A client may go on without the topic that its token lacks.
-        let holds = !self.has_other_stream_after(time) || cause == Cause::Forbidden && self.may_read() == Some(false);
+
+        // A client may drop a forbidden topic and reconnect, so the refusal applies for as long as its token lacks the
+        // topic.
+        let is_still_forbidden = cause == Cause::Forbidden && self.may_read() == Some(false);
+        let still_applies = is_still_forbidden || !self.has_other_stream_after(time);
         let text = format!("node {node} rejected a {} at {}, because {reason}", refusal.request(), Time(time));
-        may_include_topic.then(|| Obstacle { time, holds, verdict: Verdict::not_sent(cause, text) })
+        Some(Obstacle { time, still_applies, verdict: Verdict::not_sent(cause, text) })
     }
 
-    /// The user has asked for other topics. The most similar names come first, which shows a misspelling.
+    /// Returns a verdict if the user has asked for other topics. It lists the most similar names first, to reveal a
+    /// misspelling.
     fn other_topics(&self) -> Option<Verdict> {
-        let since = self.present().map(|stream| stream.coverage.opened).min();
+        let since = self.current_streams_without_topic().map(|stream| stream.coverage.opened).min();
         if since.is_none() && self.streams.iter().any(|stream| stream.has_topic.is_none()) {
             return Some(Verdict::not_sent(
                 Cause::Away,
                 "no stream that may have had the topic has reached the message",
             ));
         }
-        let streams: Vec<_> = if since.is_some() { self.present().collect() } else { self.others().collect() };
-        let refused = self.refused_others().filter(|(time, _)| Some(*time) >= since).map(|(_, asked)| asked);
+
+        let streams: Vec<_> = if since.is_some() {
+            self.current_streams_without_topic().collect()
+        } else {
+            self.streams_without_topic().collect()
+        };
+        let refused = self.refusals_for_other_topics().filter(|(time, _)| Some(*time) >= since).map(|(_, asked)| asked);
         let lists: Vec<_> = streams.iter().map(|stream| &stream.coverage.reads).chain(refused).collect();
         if lists.is_empty() {
             return None;
         }
+
         let topic = &self.message.topic;
         let mut names: Vec<_> = lists.into_iter().flat_map(Names::listed).collect();
         names.sort_unstable_by_key(|name| name.as_str());
         names.dedup();
         names.sort_by_cached_key(|name| strsim::levenshtein(name.as_str(), topic.as_str()));
         let names: Names = names.into_iter().cloned().collect();
+
         let is_now = since.is_some() && streams.iter().all(|stream| stream.end.is_none());
-        let (target, asks) = (Name::Topic(topic.clone()), if is_now { "now asks" } else { "asked" });
+        let asks = if is_now { "now asks" } else { "asked" };
+        let target = Name::Topic(topic.clone());
         let text = format!("the message went to {}, but the user {asks} for {names}", target.as_str());
-        let lacking = (self.may_read() == Some(false)).then(|| format!("Their token doesn't allow {topic}"));
-        Some(Verdict::not_sent(Cause::OtherTopic, text).and(lacking))
+        let missing_permission = (self.may_read() == Some(false)).then(|| format!("Their token doesn't allow {topic}"));
+        Some(Verdict::not_sent(Cause::OtherTopic, text).with_sentence(missing_permission))
     }
 
-    /// Whether the token of any open stream allows the topic. `None` if that isn't known of any.
+    /// Whether the token of any open stream allows the topic. Returns `None` if no node knows.
     fn may_read(&self) -> Option<bool> {
         answered(self.reports).filter_map(|(_, report)| report.topic.as_ref()?.may_read).max()
     }
 
-    /// The streams that are known to have the message's topic.
-    fn readers(&self) -> impl DoubleEndedIterator<Item = &Stream<'a>> {
+    /// The streams that are known to subscribe to the message's topic.
+    fn streams_with_topic(&self) -> impl DoubleEndedIterator<Item = &Stream<'a>> {
         self.streams.iter().filter(|stream| stream.has_topic == Some(true))
     }
 
-    /// The streams that are known not to have it.
-    fn others(&self) -> impl Iterator<Item = &Stream<'a>> {
+    /// The streams that are known not to subscribe to the message's topic.
+    fn streams_without_topic(&self) -> impl Iterator<Item = &Stream<'a>> {
         self.streams.iter().filter(|stream| stream.has_topic == Some(false))
     }
 
-    /// Those of them that are open, or were when the message came.
-    fn present(&self) -> impl Iterator<Item = &Stream<'a>> {
-        self.others().filter(|stream| {
-            stream.end.is_none() || stream.coverage.opened <= self.message.not_before && stream.outlasts(self.message)
+    /// The streams without the message's topic that are open now, or were open when the message was published.
+    fn current_streams_without_topic(&self) -> impl Iterator<Item = &Stream<'a>> {
+        self.streams_without_topic().filter(|stream| {
+            let was_open = stream.coverage.opened <= self.message.not_before && stream.outlasts(self.message);
+            stream.end.is_none() || was_open
         })
     }
 
     fn has_other_stream_after(&self, time: Timestamp) -> bool {
-        self.others().any(|stream| stream.coverage.opened > time)
+        self.streams_without_topic().any(|stream| stream.coverage.opened > time)
     }
 
     fn refusals(&self) -> impl Iterator<Item = (NodeId, Timestamp, &'a Refusal)> {
         let records =
-            answered(self.reports).flat_map(|(node, report)| report.records.iter().map(move |one| (node, one)));
+            answered(self.reports).flat_map(|(node, report)| report.records.iter().map(move |record| (node, record)));
         records.filter_map(|(node, record)| match &record.event {
             Event::Refused { refusal, .. } => Some((node, record.time, refusal)),
             Event::Opened { .. } | Event::Gap { .. } | Event::Ended { .. } => None,
         })
     }
 
-    /// What the user has asked for in vain, in requests without the topic.
-    fn refused_others(&self) -> impl Iterator<Item = (Timestamp, &'a Names)> {
+    /// Returns the time and the topics of each refused request that didn't include the message's topic.
+    fn refusals_for_other_topics(&self) -> impl Iterator<Item = (Timestamp, &'a Names)> {
         let asked = self.refusals().map(|(_, time, refusal)| (time, &refusal.asked));
         asked.filter(|(_, asked)| !asked.is_empty() && asked.includes(&self.message.topic) == Some(false))
     }
 }
 
-/// A sentence on the last of them.
-fn earlier(obstacles: impl Iterator<Item = Obstacle>) -> Option<String> {
+/// Describes the latest obstacle in a sentence that begins with "Earlier".
+fn describe_latest(obstacles: impl Iterator<Item = Obstacle>) -> Option<String> {
     obstacles.max_by_key(|obstacle| obstacle.time).map(|obstacle| format!("Earlier, {}", obstacle.verdict.text))
 }

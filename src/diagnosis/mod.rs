@@ -9,8 +9,8 @@
 //! - A record holds no token, no address, and nothing of a message but its position.
 //! - "Sent" needs a stream that has written the message. "Not sent" needs records of all nodes that reach back to it.
 //!
-//! Reports travel between nodes as postcard, so a change of their types needs a new call, or a part that follows
-//! the others, as [`TopicReport`] does.
+//! Nodes exchange reports in postcard, which is not self-describing. Changing the types therefore requires a new RPC,
+//! or a section that is appended to the existing ones, like [`TopicReport`].
 
 mod advice;
 mod evidence;

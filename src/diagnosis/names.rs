@@ -1,4 +1,4 @@
-//! What a stream reads, a token allows, or a request has asked for, cut to a size that a record can hold.
+//! Lists of the topics and patterns of a stream, a token or a request, truncated to fit into a record.
 
 use std::fmt;
 
@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::{Pattern, Selection, TopicName};
 
-/// Memory for the names of one list: about a hundred short ones.
+/// The memory limit of one list, which is enough for about a hundred short names.
 const BYTES_MAX: usize = 6 * 1024;
 
-/// Names in a sentence. The others are counted.
+/// The maximum number of names that are displayed. The rest appear as "and N more".
 const SHOWN_MAX: usize = 5;
 
-/// The reference counts of a text, and what the allocator rounds up.
+/// The estimated overhead of a string's allocation: reference counts and allocator padding.
 const TEXT_OVERHEAD_BYTES: usize = 24;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,27 +26,28 @@ pub(crate) enum Name {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Names {
     listed: Box<[Name]>,
-    /// How many didn't fit.
+    /// How many names were left out because of [`BYTES_MAX`].
     omitted: usize,
 }
 
-/// The patterns of a token that fit into [`Names`]. As lines of one text they take a fifth of the room, and each stream has them.
+/// The patterns that a token allows, truncated like [`Names`]. Every open stream holds them, so they are stored as
+/// lines of one string, which takes a fifth of the memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Allowed {
     lines: Box<str>,
-    is_whole: bool,
+    is_complete: bool,
 }
 
 impl Allowed {
     pub(crate) fn new(patterns: &[Pattern]) -> Self {
         let Names { listed, omitted } = patterns.iter().cloned().map(Name::Pattern).collect();
-        Self { lines: listed.iter().map(Name::as_str).collect::<Vec<_>>().join("\n").into(), is_whole: omitted == 0 }
+        Self { lines: listed.iter().map(Name::as_str).collect::<Vec<_>>().join("\n").into(), is_complete: omitted == 0 }
     }
 
-    /// As [`Names::includes`].
+    /// Whether a pattern matches `topic`. Returns `None` if only an omitted pattern could match.
     pub(crate) fn includes(&self, topic: &TopicName) -> Option<bool> {
         let is_listed = self.lines.split('\n').flat_map(Pattern::parse).any(|pattern| pattern.matches(topic));
-        (is_listed || self.is_whole).then_some(is_listed)
+        if is_listed || self.is_complete { Some(is_listed) } else { None }
     }
 }
 
@@ -74,10 +75,10 @@ impl Name {
 }
 
 impl Names {
-    /// `None` if it may be among the omitted ones.
+    /// Whether the list includes `topic`. Returns `None` if only an omitted name could include it.
     pub(crate) fn includes(&self, topic: &TopicName) -> Option<bool> {
         let is_listed = self.listed.iter().any(|name| name.includes(topic));
-        (is_listed || self.omitted == 0).then_some(is_listed)
+        if is_listed || self.omitted == 0 { Some(is_listed) } else { None }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -95,7 +96,9 @@ impl Names {
 
 impl FromIterator<Name> for Names {
     fn from_iter<I: IntoIterator<Item = Name>>(names: I) -> Self {
-        let (mut listed, mut omitted, mut bytes) = (Vec::new(), 0, 0);
+        let mut listed = Vec::new();
+        let mut omitted = 0;
+        let mut bytes = 0;
         for name in names {
             bytes += name.bytes();
             if bytes <= BYTES_MAX {
@@ -104,7 +107,8 @@ impl FromIterator<Name> for Names {
                 omitted += 1;
             }
         }
-        // A copy, since an allocator may keep the room that a vector gives back.
+
+        // Copy the vector instead of shrinking it, since the allocator may not release the spare capacity.
         Self { listed: listed.as_slice().into(), omitted }
     }
 }

@@ -1,18 +1,23 @@
-//! A client that polls opens up to two streams a second. Its history lists them as one.
+//! Merges consecutive polls into one stream in a user's history, since a polling client opens up to two streams a
+//! second.
 
 use std::ops::Range;
 
 use super::{Coverage, Event};
 
-/// The numbers for a series of polls. A node never counts this many streams, and older nodes can read such records.
+/// The stream ids that denote a series of polls. Ordinary ids never get this high. Unlike a new field, a reserved range
+/// keeps the records readable for older nodes.
 pub(crate) const POLL_SERIES: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 impl Event {
-    /// Whether this event of a poll takes the place of an earlier one in its series. If so, it now includes that one.
+    /// Merges `earlier` into this event if both are of the same kind and in the same series of polls. Returns whether
+    /// it did, in which case the caller drops `earlier`.
     pub(super) fn absorb_poll(&mut self, earlier: &Self) -> bool {
-        if self.stream() != earlier.stream() || !self.stream().is_some_and(|stream| POLL_SERIES.contains(&stream)) {
+        let is_poll = self.stream().is_some_and(|stream| POLL_SERIES.contains(&stream));
+        if !is_poll || self.stream() != earlier.stream() {
             return false;
         }
+
         match (self, earlier) {
             (Self::Ended { coverage, .. }, Self::Ended { coverage: earlier, .. })
                 if coverage.reads == earlier.reads =>
@@ -20,7 +25,7 @@ impl Event {
                 coverage.include(earlier);
                 true
             }
-            // The coverage still says how far messages may be missing.
+            // The earlier gap can be dropped, since `Coverage::holes_until` still shows that messages may be missing.
             (Self::Gap { .. }, Self::Gap { .. }) => true,
             _ => false,
         }
@@ -34,7 +39,8 @@ impl Coverage {
     }
 
     fn include(&mut self, earlier: &Self) {
-        // The client's cursor shows that other nodes have served it in between, but not whether they have reported gaps.
+        // If the cursor has advanced since the earlier poll, other nodes served the client in between. They may have
+        // reported gaps, so that range counts as possibly incomplete.
         let served_elsewhere = self.after.filter(|after| *after > earlier.written).unwrap_or_default();
         self.holes_until = self.holes_until.max(earlier.holes_until).max(served_elsewhere);
         self.skips |= earlier.skips;

@@ -1,6 +1,7 @@
-//! The last publish to each topic that a node has refused. One that succeeds isn't noted: the topic's position shows it.
+//! Records the last publish to each topic that this node has refused. Successful publishes need no record, since the
+//! topic's position shows them.
 //!
-//! Anybody can cause a refusal, so these have their own room, and displace no record of a user.
+//! Anybody can cause a refusal, so these records have their own limit, and never evict a user's history.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,15 +12,16 @@ use serde::{Deserialize, Serialize};
 use super::Horizon;
 use crate::domain::{Position, Timestamp, TopicName};
 
-/// Those of a few batches. With the longest names and reasons they take about 3 MiB.
+/// The maximum number of topics with a record, which is enough for a few batches. With the longest names and reasons,
+/// the records take about 3 MiB.
 pub(super) const TOPICS_MAX: usize = 4_096;
 
-/// `None` stands for the topics of a request that was refused before they were read.
+/// The topic of a refused publish, or `None` if the request was refused before its topics were parsed.
 type Target = Option<TopicName>;
 
 #[derive(Debug)]
 pub(crate) struct RefusedPublishes {
-    /// Each with its number among all that were added.
+    /// The last refusal for each topic, with its serial number, which is its key in `by_age`.
     by_target: BTreeMap<Target, (u64, Arc<RefusedPublish>)>,
     by_age: BTreeMap<u64, Target>,
     added: u64,
@@ -29,17 +31,17 @@ pub(crate) struct RefusedPublishes {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RefusedPublish {
     pub(crate) time: Timestamp,
-    /// The last position that its node had applied.
+    /// The last position that the node had applied when it refused the publish.
     pub(crate) after: Position,
     pub(crate) source: Source,
-    /// What follows "because". It quotes nothing of the message, and names no publisher.
+    /// The reason, as a clause that follows "because". It neither quotes the message nor names the publisher.
     pub(crate) reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Source {
     Request,
-    /// A request that may be a stranger's, or whose message may have been stored after all.
+    /// A request that proves little: its sender was not authenticated, or its message may have been stored after all.
     Doubtful,
     Outbox,
 }
@@ -48,7 +50,7 @@ pub(crate) enum Source {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PublishReport {
     pub(super) last: Option<RefusedPublish>,
-    /// The last one whose topics aren't known.
+    /// The last publish that was refused before its topics were parsed, and so may have included this topic.
     pub(super) unread: Option<RefusedPublish>,
     pub(super) horizon: Horizon,
 }
@@ -62,6 +64,7 @@ impl RefusedPublishes {
         if self.horizon == Horizon::Off {
             return;
         }
+
         let refused = Arc::new(refused);
         for target in targets {
             self.added += 1;
@@ -69,11 +72,12 @@ impl RefusedPublishes {
                 self.by_age.remove(&number);
             }
             self.by_age.insert(self.added, target);
+
             if self.by_age.len() > TOPICS_MAX
                 && let Some((_, oldest)) = self.by_age.pop_first()
                 && let Some((_, dropped)) = self.by_target.remove(&oldest)
             {
-                self.horizon = self.horizon.without(dropped.time);
+                self.horizon = self.horizon.after_dropping(dropped.time);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The message that an operator asks about. With only a topic, they may mean one that was never stored.
+//! The message that an operator asks about. If they name only a topic, they may mean a message that was never stored.
 
 use super::evidence::Evidence;
 use super::record::Time;
@@ -9,7 +9,7 @@ use crate::domain::{Cursor, NodeId, Position, Timestamp, TopicName};
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) lookup: Lookup,
-    /// `Some` if they have named only a topic.
+    /// The end of the topic, if the operator has named only a topic and no message.
     pub(crate) newest: Option<Newest>,
 }
 
@@ -19,13 +19,14 @@ pub(crate) enum Lookup {
     Found(Published),
     /// The topic has never had a message.
     EmptyTopic(TopicName),
-    /// The same, but the name may be that of updates of the Mercure hub, which have no topic of their own.
+    /// The topic has never had a message, but the name may be a Mercure topic, whose updates are stored in the hub's
+    /// internal topic.
     EmptyBesideHub(TopicName),
     /// The topic's messages were deleted with it.
     DeletedTopic(TopicName),
-    /// The id is not that of a message, or not of one in the topic that came with it.
+    /// No message has this id, or the message is not in the given topic.
     NoSuchMessage,
-    /// The message is gone, and with it the name of its topic.
+    /// The message is no longer retained, so its topic is unknown.
     TopicForgotten,
     /// The node has found nothing, and can't tell whether it lags behind.
     OutOfDate,
@@ -35,26 +36,26 @@ pub(crate) enum Lookup {
 pub(crate) struct Published {
     pub(crate) topic: TopicName,
     pub(crate) position: Position,
-    /// When it was published. Once it is no longer kept, this may be any earlier time.
+    /// When the message was published. If it is no longer retained, this is only a lower bound.
     pub(crate) not_before: Timestamp,
     pub(crate) is_kept: bool,
     pub(crate) premise: Option<Premise>,
 }
 
-/// What the operator may not be aware of, so that the verdict has to say it.
+/// An assumption behind a verdict, which the verdict must state because the operator may not be aware of it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Premise {
-    /// The cluster has forgotten the message's topic, and takes their word for it.
+    /// The cluster no longer knows the message's topic, and assumes that the operator has named the right one.
     Topic,
-    /// They have named only a topic, whose newest message may be older than the one that they mean.
+    /// The operator has named only a topic, so the verdict is about its newest message. They may mean a later one.
     Newest(Cursor),
 }
 
-/// The end of a topic, as the asked node knows it.
+/// The end of a topic, as known to the node that answers the question.
 #[derive(Clone, Debug)]
 pub(crate) struct Newest {
     pub(crate) topic: TopicName,
-    /// That of its last message, even if that is gone. Zero if there was none.
+    /// The position of the topic's last message, even if it is no longer retained. Zero if there never was one.
     pub(crate) position: Position,
     /// Whether a leader has confirmed that the node doesn't lag behind.
     pub(crate) is_current: bool,
@@ -66,23 +67,28 @@ impl Question {
         self.newest.as_ref().map(|newest| &newest.topic).or(self.lookup.message().map(|message| &message.topic))
     }
 
-    /// `removal`: the last node that has left the cluster, and a time by which it had.
+    /// Answers the question from the nodes' reports. `removal` is the last node that was removed from the cluster, with
+    /// an upper bound for the time of its removal.
     pub(crate) fn verdict(&self, reports: &Reports, removal: Option<(NodeId, Timestamp)>) -> Verdict {
-        let (stored, message) = (self.lookup.verdict(reports, removal), self.lookup.message());
+        let stored = self.lookup.verdict(reports, removal);
+        let message = self.lookup.message();
         let Some(newest) = &self.newest else { return stored };
+
+        // The operator has named only a topic, and may mean a later publish that was refused or hasn't arrived yet.
         if let Some(refused) = newest.refusal(message, reports) {
             return match (message, refused.outcome) {
-                (Some(_), _) => refused.and(Some(format!("Among the stored messages, {}", stored.text))),
-                (None, Outcome::Unknown) => refused.over(&stored),
+                (Some(_), _) => refused.with_sentence(Some(format!("Among the stored messages, {}", stored.text))),
+                (None, Outcome::Unknown) => refused.qualifying(&stored),
                 (None, Outcome::Sent | Outcome::NotSent) => refused,
             };
         }
+
         if stored.outcome == Outcome::Unknown {
             return stored;
         }
         match newest.doubt() {
-            Some(doubt) => Verdict::unknown(Cause::Uncertain, doubt).over(&stored),
-            None => stored.and(message.and_then(|message| unknown_refusals(message, reports))),
+            Some(doubt) => Verdict::unknown(Cause::Uncertain, doubt).qualifying(&stored),
+            None => stored.with_sentence(message.and_then(|message| unknown_refusals(message, reports))),
         }
     }
 }
@@ -121,7 +127,8 @@ impl Lookup {
 }
 
 impl Newest {
-    /// A refusal that came after the newest message. Positions prove that. Clocks only suggest it, for a node that lagged behind.
+    /// Returns a verdict if a publish was refused after the newest message. Positions prove that order. If the refusing
+    /// node lagged behind, only timestamps suggest it, and the outcome is "unknown".
     fn refusal(&self, message: Option<&Published>, reports: &Reports) -> Option<Verdict> {
         let is_later = |(_, refused): &(NodeId, &RefusedPublish)| {
             refused.after >= self.position || message.is_some_and(|message| refused.time > message.not_before)
@@ -134,12 +141,14 @@ impl Newest {
             let RefusedPublish { time, after, source, reason } = refused;
             let text =
                 |which| format!("node {node} rejected {which} {source} {topic} at {}, because {reason}", Time(*time));
-            return Some(if self.is_current && *after >= self.position && *source != Source::Doubtful {
+            let is_certain = self.is_current && *after >= self.position && *source != Source::Doubtful;
+            return Some(if is_certain {
                 Verdict::not_sent(Cause::Refused, text("the last"))
             } else {
                 Verdict::unknown(Cause::Refused, text("what may be the last"))
             });
         }
+
         let unread = known().filter_map(|(node, publishes)| Some((node, publishes.unread.as_ref()?)));
         let (node, RefusedPublish { time, reason, .. }) =
             unread.filter(is_later).max_by_key(|(_, refused)| refused.time)?;
@@ -152,15 +161,17 @@ impl Newest {
 
     /// Why there may be a newer message.
     fn doubt(&self) -> Option<&'static str> {
-        if self.is_current {
-            self.is_outbox_failing.then_some("the outbox fails, so a newer message may wait in its table")
-        } else {
+        if !self.is_current {
             Some("this node can't reach a leader, so it may lack a newer message")
+        } else if self.is_outbox_failing {
+            Some("the outbox fails, so a newer message may wait in its table")
+        } else {
+            None
         }
     }
 }
 
-/// Names a node that may have refused a publish after the message, and doesn't say so.
+/// Returns a caveat if some node's records of refused publishes don't reach back to the message.
 fn unknown_refusals(message: &Published, reports: &Reports) -> Option<String> {
     let (node, _) = reports.iter().find(|(_, report)| {
         let since = report.as_ref().and_then(|report| report.topic.as_ref()?.publishes.horizon.time());

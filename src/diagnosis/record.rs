@@ -1,4 +1,4 @@
-//! What happened to a user, and the sentence that says so.
+//! The events in a user's history, and their descriptions for operators.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::domain::{Cursor, Epoch, Position, Timestamp, TopicName};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// By the clock of its node.
+    /// When the event happened, by the clock of the node that recorded it.
     pub(crate) time: Timestamp,
     pub(crate) event: Event,
 }
@@ -20,9 +20,9 @@ pub(crate) enum Event {
     Opened {
         stream: u64,
         asked: Names,
-        /// What it reads, if its token allows less than it has asked for.
+        /// The topics that the stream actually reads, if its token allows fewer than it asked for.
         narrowed: Option<Names>,
-        /// Where it starts, unless it has yet to look that up in history.
+        /// The position after which the stream starts, or `None` if it still has to find its start in the history.
         after: Option<Position>,
     },
     Gap {
@@ -39,7 +39,8 @@ pub(crate) enum Event {
     },
     Refused {
         refusal: Refusal,
-        /// Clients retry, so equal refusals share a record, which has the time of the last.
+        /// How often the request was refused. Clients retry, so equal refusals share one record, which has the time of
+        /// the latest.
         count: u32,
         first: Timestamp,
     },
@@ -51,13 +52,14 @@ pub(crate) struct Coverage {
     pub(crate) stream: u64,
     pub(crate) opened: Timestamp,
     pub(crate) reads: Names,
-    /// `None` until it knows where it starts.
+    /// The position after which the stream started, or `None` until that is known.
     pub(crate) after: Option<Position>,
     pub(crate) written: Position,
-    /// The end of a write that has not completed, else `written`.
+    /// The last position of the socket write in progress. Equals `written` if there is none.
     pub(crate) writing: Position,
-    /// Up to here it has left out the messages that were no longer kept, and may have left out others if it `skips`.
+    /// Up to this position, the stream has omitted messages that were no longer retained.
     pub(crate) holes_until: Position,
+    /// Whether the stream may also have omitted retained messages up to `holes_until`.
     pub(crate) skips: bool,
 }
 
@@ -88,7 +90,7 @@ pub(crate) enum EndReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Refusal {
     pub(crate) is_for_ticket: bool,
-    /// Empty if that isn't known.
+    /// The requested topics and patterns, or an empty list if they are unknown.
     pub(crate) asked: Names,
     pub(crate) reason: RefusalReason,
 }
@@ -97,13 +99,13 @@ pub(crate) struct Refusal {
 pub(crate) enum RefusalReason {
     Expired,
     Revoked,
-    /// The token lacks this, which refuses the whole request.
+    /// The token doesn't allow this topic or pattern, so the whole request was refused.
     Forbidden(Name),
-    /// With the name of its setting.
+    /// A limit was reached. Holds the name of its setting.
     Limit(Box<str>),
     /// The node has told the client to try again.
     NotServing,
-    /// With what the client was told.
+    /// Any other error. Holds the text that the client received.
     Other(Box<str>),
 }
 
@@ -130,12 +132,12 @@ impl Event {
         let Self::Gap { loss, topics, after, up_to, .. } = self else { return None };
         let wanted = Name::Topic(topic.clone());
         let (_, up_to) = topics.listed().iter().zip(up_to).find(|(name, _)| **name == wanted)?;
-        (*after < position && position <= *up_to).then_some(*loss)
+        if *after < position && position <= *up_to { Some(*loss) } else { None }
     }
 }
 
 impl Record {
-    /// `reports`: those that it is from.
+    /// Describes the event for an operator. The nodes' `reports` show whether another stream replaced an ended one.
     pub(crate) fn sentence(&self, epoch: Epoch, reports: &Reports) -> String {
         let cursor = |position| Cursor { epoch, position };
         match &self.event {
@@ -173,7 +175,7 @@ impl Record {
         }
     }
 
-    /// The memory that it takes.
+    /// Estimates the memory that the record takes.
     pub(super) fn bytes(&self) -> usize {
         let texts = match &self.event {
             Event::Opened { asked, narrowed, .. } => asked.bytes() + narrowed.as_ref().map_or(0, Names::bytes),
@@ -186,7 +188,7 @@ impl Record {
 }
 
 impl Refusal {
-    /// Such as "stream for orders:7".
+    /// Describes the refused request, such as "stream for orders:7".
     pub(super) fn request(&self) -> String {
         let what = if self.is_for_ticket { "ticket" } else { "stream" };
         if self.asked.is_empty() { what.to_owned() } else { format!("{what} for {}", self.asked) }

@@ -6,18 +6,18 @@ use super::record::Time;
 use super::{Coverage, PublishReport, Record};
 use crate::domain::{NodeId, Timestamp};
 
-/// One for each member of the cluster: `None` if it didn't answer.
+/// The report of each node in the cluster, or `None` for a node that didn't answer.
 pub(crate) type Reports = [(NodeId, Option<NodeReport>)];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
     pub(crate) open: Vec<OpenCoverage>,
-    /// How many further streams the user has open.
+    /// How many of the user's open streams are omitted from `open`.
     pub(crate) unlisted: usize,
-    /// Oldest first.
+    /// The user's history, oldest first.
     pub(crate) records: Vec<Record>,
     pub(crate) horizon: Horizon,
-    /// `None` without a topic in question, and from an older release.
+    /// `None` if the question involves no topic, or if the node runs an older release.
     #[serde(skip)]
     pub(crate) topic: Option<TopicReport>,
 }
@@ -25,7 +25,7 @@ pub(crate) struct NodeReport {
 /// What a node knows about the topic in question.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TopicReport {
-    /// Whether the token of any of the user's open streams allows it. `None` if that isn't known of any.
+    /// Whether the token of any of the user's open streams allows the topic, or `None` if that is unknown.
     pub(crate) may_read: Option<bool>,
     pub(crate) publishes: PublishReport,
 }
@@ -33,14 +33,15 @@ pub(crate) struct TopicReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OpenCoverage {
     pub(crate) coverage: Coverage,
-    /// Whether it reads the topic in question, which its coverage may omit.
+    /// Whether the stream reads the topic in question. The list in `coverage` may be truncated, and not show that.
     pub(crate) has_topic: bool,
     pub(crate) is_stalled: bool,
 }
 
-/// From when on a node has all records of a user.
+/// How far back a node's records are complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Horizon {
+    /// Nothing has been dropped since the node started at this time.
     Started(Timestamp),
     /// The time of the newest record that may have been dropped.
     Dropped(Timestamp),
@@ -53,8 +54,9 @@ impl Horizon {
         if is_on { Self::Started(now) } else { Self::Off }
     }
 
-    /// Once a record of this time is dropped. It never moves back, even if the clock does.
-    pub(super) fn without(self, dropped: Timestamp) -> Self {
+    /// Returns the horizon after a record with the time `dropped` was evicted. A horizon never moves back, even if the
+    /// clock does.
+    pub(super) fn after_dropping(self, dropped: Timestamp) -> Self {
         Self::Dropped(dropped.max(self.time().unwrap_or_default()))
     }
 
@@ -70,7 +72,7 @@ pub(super) fn answered(reports: &Reports) -> impl Iterator<Item = (NodeId, &Node
     reports.iter().filter_map(|(node, report)| Some((*node, report.as_ref()?)))
 }
 
-/// A sentence that says how much a node's report is worth.
+/// Describes whether a node has answered, and how far back its records reach.
 pub(crate) fn describe_node(node: NodeId, report: Option<&NodeReport>) -> String {
     match report.map(|report| report.horizon) {
         None => format!("Node {node} didn't answer: it is down or unreachable, or runs an older release."),

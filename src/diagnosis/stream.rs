@@ -8,18 +8,19 @@ use super::report::answered;
 use super::{Cause, Coverage, EndReason, Event, Loss, NodeReport, Published, Record, Reports, Verdict};
 use crate::domain::{NodeId, Timestamp, TopicName};
 
-/// A client opens the replacement of a stream just before or after it closes that. After a loss, an `EventSource` waits longer.
+/// A stream counts as replaced if another one opens within this time of its end. An `EventSource` that has lost its
+/// connection waits longer before it reconnects.
 const REPLACED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A client that is told to reconnect has done so by then, even after a failed attempt.
+/// The time within which a client that is told to reconnect does so, even if its first attempt fails.
 const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) struct Stream<'a> {
     pub(super) node: NodeId,
     pub(super) coverage: &'a Coverage,
-    /// All that its node has of the user.
+    /// All of the user's records on the stream's node.
     records: &'a [Record],
-    /// `None` if that is forgotten.
+    /// Whether the stream reads the topic in question, or `None` if its truncated list of topics doesn't show that.
     pub(super) has_topic: Option<bool>,
     pub(super) is_stalled: bool,
     pub(super) end: Option<End>,
@@ -29,38 +30,46 @@ pub(super) struct Stream<'a> {
 pub(super) struct End {
     pub(super) time: Timestamp,
     pub(super) reason: EndReason,
-    /// Whether a later stream of the user was open after it, or soon afterwards.
+    /// Whether a newer stream of the user was open when this one ended, or opened within [`FOLLOWED_WITHIN`].
     is_followed: bool,
+    /// Whether the connection was closed, and another stream opened within [`REPLACED_WITHIN`].
     is_replaced: bool,
 }
 
 impl<'a> Stream<'a> {
-    /// In the order in which they opened.
+    /// Collects the user's streams from all reports, in the order in which they opened.
     pub(super) fn all(reports: &'a Reports, topic: &TopicName) -> Vec<Self> {
         let mut streams = Vec::new();
         for (node, NodeReport { open, records, .. }) in answered(reports) {
             for open in open {
-                let (coverage, has_topic) = (&open.coverage, Some(open.has_topic));
+                let coverage = &open.coverage;
+                let has_topic = Some(open.has_topic);
                 streams.push(Self { node, coverage, records, has_topic, is_stalled: open.is_stalled, end: None });
             }
+
             for Record { time, event } in records {
                 let Event::Ended { coverage, reason } = event else { continue };
-                let (has_topic, is_stalled) = (coverage.reads.includes(topic), *reason == EndReason::Stalled);
+                let has_topic = coverage.reads.includes(topic);
+                let is_stalled = *reason == EndReason::Stalled;
                 let end = Some(End::new(coverage, *time, *reason, reports));
                 streams.push(Self { node, coverage, records, has_topic, is_stalled, end });
             }
         }
+
         streams.sort_by_key(|stream| stream.coverage.opened);
         streams
     }
 
-    /// `None` if it has certainly not written the message.
+    /// Returns a verdict if the stream has written the message or may have, and `None` if it certainly hasn't.
     pub(super) fn written(&self, message: &Published) -> Option<Verdict> {
         let Coverage { after, written, writing, holes_until, skips, .. } = *self.coverage;
-        let (node, position) = (self.node, message.position);
-        if self.has_topic == Some(false) || position <= after? || position > writing || self.loss(message).is_some() {
+        let node = self.node;
+        let position = message.position;
+        let is_in_range = after.is_some_and(|after| after < position && position <= writing);
+        if self.has_topic == Some(false) || !is_in_range || self.loss(message).is_some() {
             return None;
         }
+
         let uncertain = |why| {
             Verdict::unknown(Cause::Uncertain, format!("{self} on node {node} got as far as the message, but {why}"))
         };
@@ -73,7 +82,8 @@ impl<'a> Stream<'a> {
         } else if self.is_stalled {
             let text =
                 format!("node {node} began to send it, but {self} stalled, perhaps with the message in a buffer");
-            Verdict::unknown(Cause::Stalled, text).and(Some("The client doesn't read, or has lost its network"))
+            Verdict::unknown(Cause::Stalled, text)
+                .with_sentence(Some("The client doesn't read, or has lost its network"))
         } else if position > written {
             uncertain("the write has not completed")
         } else if self.end.is_some_and(|end| end.reason == EndReason::Moved && !end.is_followed) {
@@ -84,7 +94,8 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// A stream of the hub passes the updates that aren't for it only with its next write.
+    /// The verdict for a Mercure stream whose position is before the update. Such a stream advances past updates that
+    /// it doesn't match only with its next write, so a mismatch is the likely cause.
     pub(super) fn unmatched(&self) -> Verdict {
         let text = format!("the selectors or the token of {self} don't match the update, unless it lagged behind");
         Verdict::not_sent(Cause::Unmatched, text)
@@ -100,7 +111,7 @@ impl<'a> Stream<'a> {
         self.has_topic == Some(true) && earlier.end.is_some() && opened_later
     }
 
-    /// Whether it had certainly not ended when the message was published.
+    /// Whether the stream had certainly not ended when the message was published.
     pub(super) fn outlasts(&self, message: &Published) -> bool {
         self.end.is_none_or(|end| message.is_kept && end.time > message.not_before)
     }
@@ -115,7 +126,8 @@ impl<'a> Stream<'a> {
 }
 
 impl End {
-    /// A node doesn't see why a client closes a connection, and the next one may go to another node.
+    /// Classifies the end of a stream by looking for a successor in all reports. A node can't see why a client closes a
+    /// connection, and the client may reconnect to another node.
     pub(super) fn new(ended: &Coverage, time: Timestamp, reason: EndReason, reports: &Reports) -> Self {
         let outlasting = answered(reports).flat_map(|(_, report)| {
             let ended_later = report.records.iter().filter_map(move |record| match &record.event {
@@ -125,6 +137,7 @@ impl End {
             report.open.iter().map(|open| &open.coverage).chain(ended_later)
         });
         let later: Vec<_> = outlasting.map(|other| other.opened).filter(|opened| *opened >= ended.opened).collect();
+
         let is_near = |opened: &Timestamp| opened.since(time).max(time.since(*opened)) < REPLACED_WITHIN;
         let is_replaced = reason == EndReason::Closed && later.iter().any(is_near);
         let is_followed = later.iter().any(|opened| opened.since(time) < FOLLOWED_WITHIN);
@@ -138,7 +151,7 @@ impl fmt::Display for Stream<'_> {
     }
 }
 
-/// Why, as a clause.
+/// Formats the reason as a clause, such as "because its token was revoked".
 impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_replaced {

@@ -32,7 +32,7 @@ fn forbidden(time: u64, number: u64) -> Record {
     refused_for(RefusalReason::Forbidden(Name::Topic(topic(number))), time, number)
 }
 
-/// A stream of one topic, named after the time at which it opened, that has sent the messages from `after` to `written`.
+/// A stream of one topic that has sent the messages from `after` to `written`. Its id is the time at which it opened.
 fn stream(topic: u64, opened: u64, after: u64, written: u64) -> Coverage {
     Coverage {
         stream: opened,
@@ -80,11 +80,14 @@ fn with_present(records: impl Into<Vec<Record>>, open: impl IntoIterator<Item = 
     by_id(message()).verdict(&numbered([report(records, []), report([], open)]), None)
 }
 
-/// The verdict on [`message`], after a change to a stream that has sent 6 to 20 and was closed.
+/// Returns the verdict on [`message`] for a closed stream that has sent positions 6 to 20. `change` adjusts that
+/// scenario first.
 fn judge(change: impl FnOnce(&mut Coverage, &mut Published, &mut NodeReport)) -> (Outcome, &'static str) {
-    let (mut coverage, mut message, mut report) =
-        (Coverage { stream: 1, ..stream(7, 50, 5, 20) }, message(), report([], []));
+    let mut coverage = Coverage { stream: 1, ..stream(7, 50, 5, 20) };
+    let mut message = message();
+    let mut report = report([], []);
     change(&mut coverage, &mut message, &mut report);
+
     report.records.push(ended(200, EndReason::Closed, coverage));
     let verdict = by_id(message).verdict(&numbered([report]), None);
     (verdict.outcome, verdict.cause.as_str())
@@ -110,7 +113,8 @@ fn a_stream_that_may_have_left_the_message_out_proves_nothing() {
 #[test]
 fn a_gap_counts_only_for_its_stream_its_topic_and_its_positions() {
     let with_gap = |(stream, topic, up_to)| {
-        let (topics, up_to) = (names([topic]), [Position::new(up_to)].into());
+        let topics = names([topic]);
+        let up_to = [Position::new(up_to)].into();
         let event = Event::Gap { stream, loss: Loss::Expired, topics, after: 5.into(), up_to };
         judge(|_, _, report| report.records.push(Record { time: at(150), event })).1
     };
@@ -169,7 +173,8 @@ fn a_user_was_not_away_who_has_asked_for_other_topics_when_the_message_came() {
 #[test]
 fn a_narrowed_stream_is_the_cause_until_another_takes_its_place() {
     let narrowed = Event::Opened { stream: 50, asked: names([7, 8]), narrowed: Some(names([8])), after: None };
-    let (opened, later) = (Record { time: at(50), event: narrowed }, stream(9, 60, 5, 5));
+    let opened = Record { time: at(50), event: narrowed };
+    let later = stream(9, 60, 5, 5);
     let beside = report([opened.clone()], [stream(8, 50, 5, 5), later.clone()]);
     assert_eq!(by_id(message()).verdict(&numbered([beside]), None).cause, Cause::Narrowed);
     let past = [opened, ended(70, EndReason::Closed, stream(8, 50, 5, 5))];
@@ -223,7 +228,8 @@ fn a_reconnect_is_not_taken_for_another_tab() {
     assert!(suspects(&stalled, &[stream(7, 60, 5, 20)]), "both were open");
 }
 
-/// The verdict on the newest message of topic 7, which node 1 has sent, after a change to what node 2 has refused.
+/// Returns the verdict on the newest message of topic 7, which node 1 has sent. `change` can first add refused
+/// publishes to node 2.
 fn by_topic(change: impl FnOnce(&mut RefusedPublishes, &mut Newest)) -> Verdict {
     let mut newest = Newest { topic: topic(7), position: 10.into(), is_current: true, is_outbox_failing: false };
     let mut publishes = RefusedPublishes::new(true, at(0));
@@ -302,7 +308,8 @@ fn a_write_is_in_doubt_if_the_user_came_back_for_the_message_and_got_a_gap() {
     let verdict = judge(|stream, _, report| {
         let coverage = Coverage { stream: 2, opened: at(300), ..stream.clone() };
         report.open.push(OpenCoverage { coverage, has_topic: true, is_stalled: false });
-        let (topics, up_to) = (names([7]), [Position::new(10)].into());
+        let topics = names([7]);
+        let up_to = [Position::new(10)].into();
         let event = Event::Gap { stream: 2, loss: Loss::Expired, topics, after: 5.into(), up_to };
         report.records.push(Record { time: at(300), event });
     });

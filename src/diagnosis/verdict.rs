@@ -6,7 +6,7 @@ use std::fmt;
 pub(crate) struct Verdict {
     pub(crate) outcome: Outcome,
     pub(crate) cause: Cause,
-    /// Without the outcome, and without its last full stop.
+    /// The evidence, as text that follows the outcome and a colon. It has no final full stop.
     pub(super) text: String,
 }
 
@@ -17,7 +17,7 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// The manual's page on operations explains each.
+/// The cause of a verdict. The operations guide explains each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Sent,
@@ -62,14 +62,16 @@ impl Verdict {
         letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).chain(['.']).collect()
     }
 
-    /// With a further sentence, if there is one.
-    pub(super) fn and(mut self, sentence: Option<impl fmt::Display>) -> Self {
-        self.text.extend(sentence.map(|sentence| format!(". {sentence}")));
+    /// Appends a sentence to the evidence, if one is given.
+    pub(super) fn with_sentence(mut self, sentence: Option<impl fmt::Display>) -> Self {
+        if let Some(sentence) = sentence {
+            self.text = format!("{}. {sentence}", self.text);
+        }
         self
     }
 
-    /// This doubt, followed by what would be the verdict without it.
-    pub(super) fn over(self, known: &Self) -> Self {
+    /// Extends this uncertain verdict with the text of `known`, the verdict that the available records support.
+    pub(super) fn qualifying(self, known: &Self) -> Self {
         Self { text: format!("{}; as far as is known, {}", self.text, known.text), ..self }
     }
 }
