@@ -22,7 +22,8 @@ pub(crate) struct AccessSettings {
 }
 
 impl AccessSettings {
-    /// One common key is enough, since nodes add and remove keys at different times during a rotation.
+    /// Whether two nodes share no token key. One common key is enough, since nodes add and remove keys at different
+    /// times during a rotation.
     fn lacks_common_key_with(&self, other: &Self) -> bool {
         let (Some(own), Some(others)) = (&self.key_check_values, &other.key_check_values) else { return false };
         let uses_tokens = !own.is_empty() || !others.is_empty();

@@ -15,15 +15,15 @@ const EVENTS_MAX: usize = 200;
 /// Consecutive updates that must contain a finding before it becomes an event. Filters out a single late reply.
 const DEBOUNCE: u32 = 2;
 
-/// The same for a missing leader: by then an election is over, or it is known which nodes are down.
+/// The longer debounce for a missing leader, which leaves time to finish an election or to detect which nodes are down.
 const DEBOUNCE_NO_LEADER: u32 = 4;
 
 /// Something that happened to the cluster.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Event {
-    /// Counts from 1 at each start of the node.
+    /// A serial number, which starts at 1 each time the node starts.
     id: u64,
-    /// In milliseconds since 1970.
+    /// When the event was recorded, in milliseconds since 1970.
     at: u64,
     pub(crate) status: Severity,
     pub(crate) text: String,
@@ -60,12 +60,16 @@ struct Outage {
 impl EventLog {
     /// Takes this node's observations and their evaluation. Returns the new events.
     pub(crate) fn update(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<Event> {
-        let notices = [self.update_members(observations), self.close(observations, health, now)].concat();
+        let mut notices = self.update_members(observations);
+        notices.extend(self.close_resolved(observations, health, now));
         let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();
-        // Causes before their effect.
+
+        // Record an outage after the findings that may have caused it.
         let (outages, others): (Vec<_>, Vec<_>) =
             health.findings_and_notices().partition(|finding| finding.code.is_outage());
-        events.extend(others.into_iter().chain(outages).filter_map(|finding| self.raise(finding, health, now)));
+        for finding in others.into_iter().chain(outages) {
+            events.extend(self.raise(finding, health, now));
+        }
         events
     }
 
@@ -89,7 +93,7 @@ impl EventLog {
         event
     }
 
-    /// Oldest first.
+    /// Returns the events at or after `since`, oldest first.
     pub(crate) fn events(&self, since: Timestamp) -> Vec<Event> {
         self.events.iter().filter(|event| event.at >= since.as_millis()).cloned().collect()
     }
@@ -102,43 +106,60 @@ impl EventLog {
 
     /// When a finding began.
     pub(crate) fn since(&self, finding: &Finding) -> Option<Timestamp> {
-        let outage = self.outage.filter(|_| finding.code.is_outage());
-        outage.map(|outage| outage.since).or_else(|| Some(self.open.get(&finding.key())?.since))
+        if finding.code.is_outage()
+            && let Some(outage) = self.outage
+        {
+            return Some(outage.since);
+        }
+        self.open.get(&finding.key()).map(|open| open.since)
     }
 
+    /// Stores the current members, and returns an event text for each node that has joined or was removed.
     fn update_members(&mut self, observations: &Observations) -> Vec<String> {
         let before = mem::replace(&mut self.members, observations.nodes.clone());
+        if before.is_empty() {
+            return Vec::new();
+        }
+
         let lacks = |nodes: &[ObservedNode], node: &ObservedNode| nodes.iter().all(|other| other.id != node.id);
-        let joined = observations.nodes.iter().filter(|node| !before.is_empty() && lacks(&before, node));
+        let joined = observations.nodes.iter().filter(|node| lacks(&before, node));
         let removed = before.iter().filter(|node| lacks(&observations.nodes, node));
         let joined = joined.map(|node| format!("Node {node} has joined the cluster."));
         joined.chain(removed.map(|node| format!("Node {node} was removed from the cluster."))).collect()
     }
 
     /// Removes resolved findings, and returns the texts of their events.
-    fn close(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<String> {
+    fn close_resolved(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<String> {
         let mut texts = Vec::new();
-        let has = |key: Key| health.findings_and_notices().any(|finding| finding.key() == key);
+        let is_reported = |key: Key| health.findings_and_notices().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
             let node = observations.nodes.iter().find(|node| Some(node.id.get()) == id);
-            if code == FindingCode::CertificateExpiring && has((FindingCode::CertificateExpired, id)) {
+            if code == FindingCode::CertificateExpiring && is_reported((FindingCode::CertificateExpired, id)) {
                 return false;
             }
+
             // A finding that is masked by a worse one is not resolved.
-            let is_hidden = node.is_some_and(|node| match code {
+            let is_masked = node.is_some_and(|node| match code {
                 FindingCode::NodeLagging | FindingCode::NodePartitioned => {
                     !(health.writable && node.is_available() && node.has_leader_contact)
                 }
                 _ => node.down_reason.is_some(),
             });
-            if has((code, id)) || is_hidden && open.is_recorded {
+            if is_reported((code, id)) || (is_masked && open.is_recorded) {
                 return true;
             }
-            let resolution = open.finding.resolution(node).filter(|_| open.is_recorded);
-            texts.extend(resolution.map(|text| format!("{text}, after {}.", elapsed(open.since, now))));
+
+            if open.is_recorded
+                && let Some(resolution) = open.finding.resolution(node)
+            {
+                texts.push(format!("{resolution}, after {}.", elapsed(open.since, now)));
+            }
             false
         });
-        if let Some(Outage { since, is_recorded: true }) = self.outage.take_if(|_| health.writable) {
+
+        if health.writable
+            && let Some(Outage { since, is_recorded: true }) = self.outage.take()
+        {
             texts.push(format!("Writes work again, after {}.", elapsed(since, now)));
         }
         texts
@@ -146,11 +167,16 @@ impl EventLog {
 
     /// Counts one more occurrence of a finding. Returns its event once it reaches the debounce threshold.
     fn raise(&mut self, finding: &Finding, health: &Health, now: Timestamp) -> Option<Event> {
-        let outage =
-            finding.code.is_outage().then(|| self.outage.get_or_insert(Outage { since: now, is_recorded: false }));
+        let outage = if finding.code.is_outage() {
+            Some(self.outage.get_or_insert(Outage { since: now, is_recorded: false }))
+        } else {
+            None
+        };
         let new = || OpenFinding { finding: finding.clone(), since: now, updates: 0, is_recorded: false };
         let open = self.open.entry(finding.key()).or_insert_with(new);
-        // A node that was slow may be down now, and nodes that differ on purpose may now also differ by mistake.
+
+        // These findings get a new event when their text changes: a node that was slow may be down now, and nodes that
+        // differ on purpose may now also differ by mistake.
         let records_changes = matches!(finding.code, FindingCode::NodeDown | FindingCode::AccessSettingsDiffer);
         if records_changes && open.finding.text != finding.text {
             open.finding = finding.clone();
@@ -158,10 +184,13 @@ impl EventLog {
                 open.updates = 0;
             }
         }
+
         open.updates = open.updates.saturating_add(1);
-        if open.updates != if finding.code == FindingCode::NoLeader { DEBOUNCE_NO_LEADER } else { DEBOUNCE } {
+        let debounce = if finding.code == FindingCode::NoLeader { DEBOUNCE_NO_LEADER } else { DEBOUNCE };
+        if open.updates != debounce {
             return None;
         }
+
         open.is_recorded = true;
         let reduces_redundancy = matches!(
             finding.code,
@@ -179,7 +208,7 @@ impl EventLog {
     }
 }
 
-/// Such as `2m 5s`.
+/// Formats the time between `since` and `now`, such as `2m 5s`.
 fn elapsed(since: Timestamp, now: Timestamp) -> String {
     format!("{:#}", SignedDuration::from_secs(now.since(since).as_secs().cast_signed()))
 }

@@ -9,7 +9,8 @@ use super::links::CHECK_PEER_ADDRESS;
 use super::{DownReason, Observations, ObservedNode, Severity, StartPhase};
 use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 
-/// Certificates that are renewed automatically never get this close to their expiry.
+/// How many days before a certificate expires the warning begins. Certificates that are renewed automatically never get
+/// this close.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
 /// The kind of a health warning. Later releases may add codes. `other` stands for an unknown code that a newer node has
@@ -80,7 +81,7 @@ impl FindingCode {
         matches!(self, Self::NoQuorum | Self::NoLeader | Self::TwoClusters)
     }
 
-    /// The section of `docs/operations.md`.
+    /// The anchor of the section in `docs/operations.md` that explains the finding.
     fn section(self) -> &'static str {
         match self {
             Self::NoQuorum | Self::NoLeader | Self::NodePartitioned => "no-leader",
@@ -152,10 +153,12 @@ pub(super) type Key = (FindingCode, Option<u64>);
 
 impl Finding {
     pub(super) fn no_quorum(observations: &Observations, missing: &[&ObservedNode]) -> Self {
-        let (voters, majority) = (observations.voters().count(), observations.majority());
-        let names: Vec<String> = missing.iter().map(|node| format!("node {}", node.id)).collect();
-        let (up, names) = (voters - missing.len(), names.join(" and "));
+        let voters = observations.voters().count();
+        let majority = observations.majority();
+        let up = voters - missing.len();
         let text = format!("{up} of {voters} voters are up, but writes need {majority}.");
+
+        let names = missing.iter().map(|node| format!("node {}", node.id)).collect::<Vec<_>>().join(" and ");
         let advice = if missing.iter().all(|node| matches!(node.down_reason, Some(DownReason::Unreachable(_)))) {
             format!(
                 "Check the network: node {} is cut off from {names}, unless those machines are down.",
@@ -225,11 +228,16 @@ impl Finding {
                 ("is unreachable", "Check its machine, and the network to its peer port.", cause.as_ref())
             }
         };
-        // Removing a node is a write.
-        let remove = (writable
-            && !matches!(down_reason, DownReason::Slow | DownReason::OneWay(_) | DownReason::Starting(_)))
-        .then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
-        let (text, advice) = (format!("Node {node} {state}."), format!("{advice}{}", remove.unwrap_or_default()));
+
+        // Suggest a removal only if the cluster can commit it, and the node is not known to be running.
+        let is_running = matches!(down_reason, DownReason::Slow | DownReason::OneWay(_) | DownReason::Starting(_));
+        let advice = if writable && !is_running {
+            format!("{advice} If it is lost for good, run `repl cluster remove {}`.", node.id)
+        } else {
+            advice.to_owned()
+        };
+
+        let text = format!("Node {node} {state}.");
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
     }
 
@@ -245,7 +253,8 @@ impl Finding {
     }
 
     pub(crate) fn memory_low(node: NodeId, used: u64, limit: u64) -> Self {
-        let (used, limit) = (format_bytes(used), format_bytes(limit));
+        let used = format_bytes(used);
+        let limit = format_bytes(limit);
         let text = format!("Node {node} uses {used} of the {limit} of memory at which it is killed or throttled.");
         let advice = "Raise the limit of its container or service, keep fewer messages, or add a node for streams.";
         Self::new(FindingCode::MemoryLow, Some(node), text, advice)
@@ -281,7 +290,7 @@ impl Finding {
         Self::new(FindingCode::ConnectionLimit, Some(node), text, advice)
     }
 
-    /// `limits`: the setting of each, and a client that it has refused.
+    /// `limits` holds the setting of each exceeded limit, and one client that was refused because of it.
     pub(crate) fn limit_reached(node: NodeId, limits: &[(&str, String)]) -> Self {
         let settings: Vec<_> = limits.iter().map(|(setting, _)| format!("`--{setting}`")).collect();
         let clients: Vec<_> =
@@ -302,7 +311,7 @@ impl Finding {
         Self::near_limit(FindingCode::MemberLimit, count, max, what, advice)
     }
 
-    /// Only operators get to see the name of the `topic`.
+    /// The topic's name goes into the `cause`, which only admins can see.
     pub(crate) fn room_full(topic: &TopicName, max: usize) -> Self {
         let text = format!("A topic has the maximum of {max} presence members. Further readers appear offline.");
         let advice = "Spread its readers over several topics, or turn its presence off and use its occupancy.";
@@ -322,21 +331,28 @@ impl Finding {
         Self::near_limit(FindingCode::SubscriptionLimit, count, max, what, advice)
     }
 
-    /// `None` below 80 % of the limit.
+    /// Returns a finding once `count` reaches 80 % of `max`.
     fn near_limit(code: FindingCode, count: u64, max: u64, what: &str, advice: &str) -> Option<Self> {
-        let text = || format!("The cluster has {count} of at most {max} {what}.");
-        (count >= max - max / 5).then(|| Self::new(code, None, text(), advice))
+        if count < max - max / 5 {
+            return None;
+        }
+
+        let text = format!("The cluster has {count} of at most {max} {what}.");
+        Some(Self::new(code, None, text, advice))
     }
 
-    /// `None` while fewer than half are in force. That early, since the remedy only shortens later revocations.
+    /// Returns a finding once half of the limit is used. It warns this early because a lower `--token-life-max`
+    /// shortens only future revocations.
     pub(crate) fn revocation_limit(count: u64, max: u64) -> Option<Self> {
-        (count >= max.div_ceil(2)).then(|| {
-            let text =
-                format!("{count} of at most {max} revocations are in force. At the limit, nobody else can be revoked.");
-            let advice = "Each revocation is kept for `--token-life-max` plus one minute. Lower that setting to \
-                the lifetime of your tokens, or raise `--max-revocations`.";
-            Self::new(FindingCode::RevocationLimit, None, text, advice)
-        })
+        if count < max.div_ceil(2) {
+            return None;
+        }
+
+        let text =
+            format!("{count} of at most {max} revocations are in force. At the limit, nobody else can be revoked.");
+        let advice = "Each revocation is kept for `--token-life-max` plus one minute. Lower that setting to \
+            the lifetime of your tokens, or raise `--max-revocations`.";
+        Some(Self::new(FindingCode::RevocationLimit, None, text, advice))
     }
 
     pub(crate) fn open_behind_proxy(node: NodeId) -> Self {
@@ -370,7 +386,7 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::OutboxFailing, Some(node), text, advice) }
     }
 
-    /// Only operators get to see the name of the `topic`.
+    /// The topic's name goes into the `cause`, which only admins can see.
     pub(crate) fn outbox_held(node: NodeId, waited: Duration, topic: &TopicName) -> Self {
         let text = format!("Rows of the outbox have waited {} s for the webhook, which lags behind.", waited.as_secs());
         let advice = "See `repl webhook status`. Make the receiver faster, or let the topic keep more messages.";
@@ -385,7 +401,7 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::OutboxRowsRefused, Some(node), text, advice) }
     }
 
-    /// `cause`: why its last attempt has failed, if it has.
+    /// `cause` is the error of the last delivery attempt, or `None` if the webhook is merely slow.
     pub(crate) fn webhook_failing(node: NodeId, lag: Duration, cause: Option<String>) -> Self {
         let state = if cause.is_some() { "fails" } else { "is slower than its topics" };
         let text = format!("The webhook {state}, and messages have been waiting for {} s.", lag.as_secs());
@@ -394,8 +410,8 @@ impl Finding {
         Self { cause, ..Self::new(FindingCode::WebhookFailing, Some(node), text, advice) }
     }
 
-    /// A message of `topic`, or else a gap, fails in a request of its own. Only operators get to see which.
-    /// `receiver_accepts_other_messages`: whether a request without it succeeds, so that skipping it would help.
+    /// Reports a delivery that fails even when it is sent alone: a message of `topic`, or a gap if `topic` is `None`.
+    /// Only admins see which one. Skipping it is advised only if the receiver accepts other messages.
     pub(crate) fn webhook_stuck(
         node: NodeId,
         lag: Duration,
@@ -420,7 +436,7 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::WebhookMessagesLost, Some(node), text, advice) }
     }
 
-    /// Only operators get to see the name of the `log`.
+    /// The name of the `log` topic goes into the `cause`, which only admins can see.
     pub(crate) fn presence_log_lost(log: &TopicName) -> Self {
         let text = "Joins and leaves are lost, because a `presenceLog` is missing or has ended.".to_owned();
         let advice = "Create that topic, or change the setting.";
@@ -464,7 +480,9 @@ impl Finding {
         if self.code == FindingCode::PublishesRefused {
             return Some("Publishes are accepted again".to_owned());
         }
-        let (node, id) = node.map(|node| (node, node.id))?;
+
+        let node = node?;
+        let id = node.id;
         Some(match self.code {
             FindingCode::NodeDown => format!("Node {node} is back"),
             FindingCode::NodePartitioned => format!("Node {id} is in contact with the leader again"),

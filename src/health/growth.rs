@@ -1,4 +1,4 @@
-//! Who has added the most to the cluster, for the findings that say that it is nearly full.
+//! Tracks which users and topics have added the most data, so that findings about a nearly full cluster can name them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::{FindingCode, format_bytes};
 
-/// A ranking keeps every name that has more than two parts in so many of the total.
+/// The maximum number of names in a ranking. A name with more than `2 / COUNTED_MAX` of the total is never dropped.
 const COUNTED_MAX: usize = 256;
 
 /// The most names that a finding takes from one ranking.
 const NAMED_MAX: usize = 5;
 
-/// What was added through one node, or through all.
+/// The bytes and topics that were added through one node or, after merging, through all nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Growth {
     pub(crate) bytes_by_user: Ranking,
     pub(crate) bytes_by_topic: Ranking,
     pub(crate) topics_by_user: Ranking,
-    /// By the first level of the names.
+    /// New topics, counted by the first level of their names.
     pub(crate) topics_by_prefix: Ranking,
 }
 
@@ -42,7 +42,9 @@ impl Growth {
 
     pub(crate) fn merge(&mut self, mut other: Self) {
         for (own, other) in self.rankings().into_iter().zip(other.rankings()) {
-            other.0.iter().for_each(|(name, amount)| own.add(name, *amount));
+            for (name, amount) in &other.0 {
+                own.add(name, *amount);
+            }
         }
     }
 
@@ -71,6 +73,8 @@ impl Ranking {
         } else if amount > 0 {
             self.0.insert(name.to_owned(), amount);
         }
+
+        // Subtracting the median from every sum drops at least half of the names.
         if self.0.len() > COUNTED_MAX {
             let mut sums: Vec<u64> = self.0.values().copied().collect();
             let median = *sums.select_nth_unstable(COUNTED_MAX / 2).1;
@@ -78,10 +82,10 @@ impl Ranking {
         }
     }
 
-    /// Replaces each sum, and forgets the names that have nothing left.
-    pub(crate) fn reduce(&mut self, rest: impl Fn(&str, u64) -> u64) {
+    /// Replaces each sum with the result of `remaining`, and drops the names whose sum becomes zero.
+    pub(crate) fn reduce(&mut self, remaining: impl Fn(&str, u64) -> u64) {
         self.0.retain(|name, sum| {
-            *sum = rest(name, *sum);
+            *sum = remaining(name, *sum);
             *sum > 0
         });
     }
@@ -96,10 +100,10 @@ impl Ranking {
         all.into_iter().take(NAMED_MAX)
     }
 
-    /// The names are quoted and escaped, since users may choose them.
+    /// Lists the largest sums after `title`. The names are quoted and escaped, since users may choose them.
     fn describe(&self, title: &str, format: fn(u64) -> String) -> Option<String> {
         let items: Vec<_> = self.largest().map(|(name, sum)| format!("{name:?} ({})", format(*sum))).collect();
-        (!items.is_empty()).then(|| format!("{title}: {}", items.join(", ")))
+        if items.is_empty() { None } else { Some(format!("{title}: {}", items.join(", "))) }
     }
 }
 

@@ -22,13 +22,16 @@ pub(super) fn finding(observations: &Observations) -> Option<Finding> {
     let serving = observations.nodes.iter().filter(|node| node.down_reason.is_none() && !node.is_draining);
     let nodes: Vec<_> =
         serving.map(|node: &ObservedNode| Some((node.id, node.stream_connections?))).collect::<Option<_>>()?;
+
     let (id, largest) = nodes.iter().max_by_key(|(_, node)| (node.max, node.open))?;
     let room: u64 = nodes.iter().filter(|(other, _)| other != id).map(|(_, node)| node.free()).sum();
-    (nodes.len() > 1 && largest.open > room).then(|| {
-        let text = format!(
-            "Node {id} has {} connections with streams. If it fails, the other nodes have room for only {room}.",
-            largest.open
-        );
-        Finding::new(FindingCode::StreamHeadroomLow, None, text, "Add a node, or raise `--max-connections`.")
-    })
+    if nodes.len() == 1 || largest.open <= room {
+        return None;
+    }
+
+    let text = format!(
+        "Node {id} has {} connections with streams. If it fails, the other nodes have room for only {room}.",
+        largest.open
+    );
+    Some(Finding::new(FindingCode::StreamHeadroomLow, None, text, "Add a node, or raise `--max-connections`."))
 }

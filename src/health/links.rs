@@ -1,4 +1,4 @@
-//! The findings about peer addresses that lead nowhere, or to another cluster.
+//! The findings about peer addresses that are unreachable, or that belong to another cluster.
 
 use uuid::Uuid;
 

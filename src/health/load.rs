@@ -15,10 +15,11 @@ const SAMPLES_PER_POINT: usize = 5;
 
 pub(crate) const POINT_INTERVAL: Duration = Duration::from_secs(SAMPLE_INTERVAL.as_secs() * SAMPLES_PER_POINT as u64);
 
-/// An hour, in about 100 kB.
+/// Enough points for one hour, which take about 100 kB.
 const POINTS_MAX: usize = 720;
 
-/// Intervals that the current load is averaged over. Two samples in a row may hold the same report of a node.
+/// The number of sample intervals that the current load is averaged over. One is not enough, since consecutive samples
+/// may hold the same report from a node.
 const CURRENT_INTERVALS: usize = 3;
 
 /// A node's counters since it started.
@@ -34,9 +35,9 @@ pub(crate) struct Counters {
     pub(crate) refused: u64,
     pub(crate) deliveries: u64,
     pub(crate) delivered_bytes: u64,
-    /// Open now.
+    /// The number of streams that are open now.
     pub(crate) streams: u64,
-    /// Open now.
+    /// The number of client connections that are open now.
     pub(crate) connections: u64,
     /// How often a subscription fell behind and had to read from history.
     pub(crate) behind: u64,
@@ -73,7 +74,7 @@ pub(crate) struct Load {
 /// The load and the worst health during one [`POINT_INTERVAL`].
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Point {
-    /// Its end, in milliseconds since 1970.
+    /// The end of the interval, in milliseconds since 1970.
     at: u64,
     status: Severity,
     #[serde(flatten)]
@@ -91,13 +92,14 @@ pub(crate) struct LoadHistory {
 }
 
 impl LoadHistory {
-    /// To be called at every [`SAMPLE_INTERVAL`].
+    /// Adds a sample. Call this once per [`SAMPLE_INTERVAL`].
     pub(crate) fn add(&mut self, sample: Sample, status: Severity, now: Timestamp) {
         if self.samples.len() > SAMPLES_PER_POINT {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
         self.statuses.push(status);
+
         if self.statuses.len() == SAMPLES_PER_POINT {
             if self.points.len() == POINTS_MAX {
                 self.points.pop_front();
@@ -116,18 +118,22 @@ impl LoadHistory {
         nodes.map(|node| (node.get(), self.load(CURRENT_INTERVALS, Some(*node)))).collect()
     }
 
-    /// Oldest first.
+    /// Returns the points at or after `since`, oldest first.
     pub(crate) fn points(&self, since: Timestamp) -> Vec<Point> {
         self.points.iter().filter(|point| point.at >= since.as_millis()).cloned().collect()
     }
 
     /// The position of the newest message one [`POINT_INTERVAL`] ago. A node that has not reached it is lagging.
     pub(crate) fn lag_threshold_position(&self) -> u64 {
-        let oldest = self.samples.front().filter(|_| self.samples.len() > SAMPLES_PER_POINT);
+        if self.samples.len() <= SAMPLES_PER_POINT {
+            return 0;
+        }
+
+        let oldest = self.samples.front();
         oldest.into_iter().flat_map(Sample::values).map(|counters| counters.position).max().unwrap_or_default()
     }
 
-    /// The load during the last intervals: of one node, or of all.
+    /// Computes the load over the last `intervals` sample intervals, for the node `only`, or else for all nodes.
     fn load(&self, intervals: usize, only: Option<NodeId>) -> Load {
         let window = || self.samples.iter().rev().take(intervals + 1).rev();
         let nodes =
@@ -164,6 +170,7 @@ impl Load {
         let rounded = |rate: f64| (rate * 100.0).round() / 100.0;
         let rate = |counter: Counter| rounded(deltas.iter().fold(0.0, |sum, delta| sum + delta.rate(counter)));
         let increase = |counter: Counter| deltas.iter().map(|delta| delta.increase(counter)).sum::<u64>();
+
         let mut latencies = BTreeMap::<u64, u64>::new();
         for CounterDelta { start, end } in deltas {
             let before: BTreeMap<u64, u64> = start.publishes.iter().copied().collect();
@@ -171,9 +178,12 @@ impl Load {
                 *latencies.entry(*micros).or_default() += count.saturating_sub(*before.get(micros).unwrap_or(&0));
             }
         }
-        // Every node applies every message. One that catches up does so faster than they are published.
+
+        // Every node applies every message, so take the message rate from one node. Use the most advanced one, since a
+        // node that is catching up applies messages faster than they are published.
         let measured = deltas.iter().filter(|delta| delta.start.uptime_ms < delta.end.uptime_ms);
         let most_advanced = measured.max_by_key(|delta| (delta.start.position, delta.end.position));
+
         Self {
             messages: most_advanced.map_or(0.0, |delta| rounded(delta.rate(|counters| counters.position))),
             publishes: rate(|counters| counters.publishes.iter().map(|(_, count)| count).sum()),
@@ -195,10 +205,13 @@ impl Load {
 fn percentile(histogram: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
     let rank = histogram.values().sum::<u64>().saturating_mul(percent).div_ceil(100).max(1);
     let mut seen = 0;
-    histogram.iter().find_map(|(value, count)| {
+    for (value, count) in histogram {
         seen += count;
-        (seen >= rank).then_some(*value)
-    })
+        if seen >= rank {
+            return Some(*value);
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -207,7 +220,9 @@ mod tests {
 
     /// A node that handles 10 of the cluster's 20 publishes a second, with a latency of `micros`.
     fn node(id: u64, seconds: u64, micros: u64) -> (NodeId, Counters) {
-        let (uptime_ms, position, publishes) = (seconds * 1_000, 20 * seconds, vec![(micros, 10 * seconds)]);
+        let uptime_ms = seconds * 1_000;
+        let position = 20 * seconds;
+        let publishes = vec![(micros, 10 * seconds)];
         (NodeId::new(id), Counters { uptime_ms, position, publishes, streams: id, ..Counters::default() })
     }
 
@@ -223,7 +238,8 @@ mod tests {
 
     #[test]
     fn the_loads_of_nodes_add_up_and_messages_count_once() {
-        let (median_micros, p99_micros) = (Some(100), Some(900));
+        let median_micros = Some(100);
+        let p99_micros = Some(900);
         let expected =
             Load { messages: 20.0, publishes: 20.0, streams: 3, median_micros, p99_micros, ..Load::default() };
         assert_eq!(history(10, |second| second).current(), expected);

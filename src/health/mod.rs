@@ -67,7 +67,7 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn of(observations: &Observations) -> Self {
         let writable = observations.writable;
-        let outage = (!writable).then(|| outage(observations));
+        let outage = if writable { None } else { Some(outage(observations)) };
         let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
         let mut findings: Vec<Finding> =
             outage.into_iter().chain(per_node).chain(headroom::finding(observations)).collect();
@@ -78,10 +78,10 @@ impl Health {
         let in_sync = observations.voters().filter(|node| node.is_in_sync());
         let failure_tolerance = if writable { in_sync.count().saturating_sub(observations.majority()) } else { 0 };
         let status = findings.first().map_or(Severity::Ok, |finding| finding.status);
+
+        let refuses_publishes = findings.iter().any(|finding| finding.code == FindingCode::PublishesRefused);
         let state = match status {
-            _ if findings.iter().any(|finding| finding.code == FindingCode::PublishesRefused) => {
-                "Publishes are refused."
-            }
+            _ if refuses_publishes => "Publishes are refused.",
             Severity::Ok => "Healthy.",
             Severity::Warning | Severity::Critical => "Writes work.",
         };
@@ -94,6 +94,7 @@ impl Health {
             1 => format!("{state} Can lose 1 more node."),
             nodes => format!("{state} Can lose {nodes} more nodes."),
         };
+
         let notices = access::finding(observations).into_iter().collect();
         Self { status, writable, failure_tolerance, summary, findings, notices }
     }
@@ -102,9 +103,14 @@ impl Health {
         self.findings.iter().chain(&self.notices)
     }
 
-    /// Adds why this node can't join its cluster to the finding that it has no leader.
+    /// Sets the `problems` that keep this node from joining its cluster as the cause of each outage finding that has
+    /// none.
     pub(crate) fn explain_outage(&mut self, problems: &[String]) {
-        for finding in self.findings.iter_mut().filter(|finding| finding.code.is_outage() && !problems.is_empty()) {
+        if problems.is_empty() {
+            return;
+        }
+
+        for finding in self.findings.iter_mut().filter(|finding| finding.code.is_outage()) {
             finding.cause.get_or_insert_with(|| problems.join("; "));
         }
     }
@@ -114,18 +120,21 @@ impl Health {
     }
 }
 
-/// Why nothing can be written.
+/// Returns the finding that explains why the cluster can't accept writes.
 fn outage(observations: &Observations) -> Finding {
     let mut reported = observations.nodes.iter().flat_map(|node| &node.findings);
     if let Some(finding) = reported.find(|finding| finding.code.is_outage()) {
         return finding.clone();
     }
+
     let leader = observations.nodes.iter().find(|node| Some(node.id) == observations.leader);
     if let Some(ObservedNode { id, down_reason: Some(DownReason::OneWay(cause)), .. }) = leader {
         return Finding::leader_unreachable(observations.node, *id, cause.clone());
     }
+
     let missing: Vec<&ObservedNode> = observations.voters().filter(|node| !node.is_available()).collect();
-    if !missing.is_empty() && observations.voters().count() - missing.len() < observations.majority() {
+    let available = observations.voters().count() - missing.len();
+    if !missing.is_empty() && available < observations.majority() {
         Finding::no_quorum(observations, &missing)
     } else {
         Finding::no_leader(observations)
@@ -137,11 +146,23 @@ fn findings_of(node: &ObservedNode, writable: bool) -> Vec<Finding> {
         let may_be_gone = node.is_ephemeral && !matches!(down_reason, DownReason::OneWay(_));
         return if may_be_gone { Vec::new() } else { vec![Finding::node_down(node, down_reason, writable)] };
     }
+
+    let mut findings = node.findings.clone();
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && !node.has(FindingCode::DiskFull);
-    let partitioned = (!node.has_leader_contact && node.is_available()).then(|| Finding::node_partitioned(node));
-    let lags = node.lag.map(|lag| Finding::node_lagging(node.id, lag));
-    let replication = partitioned.into_iter().chain(lags).filter(|_| should_keep_up);
-    let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
-    node.findings.iter().cloned().chain(replication).chain(clock).collect()
+    if should_keep_up {
+        if !node.has_leader_contact && node.is_available() {
+            findings.push(Finding::node_partitioned(node));
+        }
+        if let Some(lag) = node.lag {
+            findings.push(Finding::node_lagging(node.id, lag));
+        }
+    }
+
+    if let Some(offset) = node.clock_offset
+        && offset.is_large()
+    {
+        findings.push(Finding::clock_skew(node.id, offset));
+    }
+    findings
 }

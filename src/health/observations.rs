@@ -12,7 +12,7 @@ pub(crate) struct Observations {
     pub(crate) node: NodeId,
     /// The leader, if this node is in contact with it.
     pub(crate) leader: Option<NodeId>,
-    /// Whether that leader can commit, by its own report.
+    /// Whether the leader reports that it can commit writes.
     pub(crate) writable: bool,
     pub(crate) nodes: Vec<ObservedNode>,
 }
@@ -31,25 +31,25 @@ impl Observations {
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedNode {
     pub(crate) id: NodeId,
-    /// Its client URL.
+    /// The URL at which clients reach the node.
     pub(crate) url: String,
     pub(crate) is_voter: bool,
-    /// Its absence is no problem.
+    /// An ephemeral node may disappear without causing a finding.
     pub(crate) is_ephemeral: bool,
     pub(crate) is_draining: bool,
-    /// Why it doesn't respond. `None` if it does.
+    /// Why the node doesn't respond, or `None` if it does.
     pub(crate) down_reason: Option<DownReason>,
     pub(crate) has_leader_contact: bool,
-    /// Its disk is above the watermark, so it counts for the majority that publishes need.
+    /// Whether the node's free disk space is above the watermark. Publishes need a majority of such nodes.
     pub(crate) has_room: bool,
-    /// How many messages it lags behind, if some of them are seconds old.
+    /// How many messages the node lags behind. Set only if it lacks messages that are several seconds old.
     pub(crate) lag: Option<u64>,
     pub(crate) clock_offset: Option<ClockOffset>,
-    /// `None` while it starts, or if its version doesn't report its limit.
+    /// `None` while the node is starting, or if its release doesn't report its connection limit.
     pub(crate) stream_connections: Option<StreamConnections>,
-    /// `None` while it starts, or if its version doesn't report them.
+    /// `None` while the node is starting, or if its release doesn't report its access settings.
     pub(crate) access: Option<AccessSettings>,
-    /// Problems that it reports itself.
+    /// The problems that the node itself reports.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -73,33 +73,33 @@ impl ObservedNode {
         }
     }
 
-    /// Whether writes can rely on it if another node fails.
+    /// Whether writes can rely on this node if another one fails.
     pub(super) fn is_in_sync(&self) -> bool {
         self.is_intact() && self.has_leader_contact && self.lag.is_none() && !self.is_draining
     }
 
-    /// Whether it can store publishes, and call the other voters.
+    /// Whether the node can store publishes, and reach the other voters.
     pub(super) fn is_intact(&self) -> bool {
         self.is_available() && self.has_room && !self.has(FindingCode::PeerUnreachable)
     }
 
-    /// Whether it can store entries.
+    /// Whether the node is up and can store log entries.
     pub(super) fn is_available(&self) -> bool {
         self.down_reason.is_none() && !self.has(FindingCode::DiskFull) && !self.has(FindingCode::DiskStalled)
     }
 
-    /// Whether its disk is full, be it running or starting.
+    /// Whether the node's disk is full, or too full for the node to start.
     pub(super) fn lacks_space(&self) -> bool {
         self.has(FindingCode::DiskFull) || self.down_reason == Some(DownReason::Starting(StartPhase::WaitingForSpace))
     }
 
-    /// Whether it reports such a problem itself.
+    /// Whether the node itself reports a finding with this code.
     pub(super) fn has(&self, code: FindingCode) -> bool {
         self.findings.iter().any(|finding| finding.code == code)
     }
 }
 
-/// Its id and address: `2 (http://node2:7375)`.
+/// Formats the node's id and URL, such as `2 (http://node2:7375)`.
 impl fmt::Display for ObservedNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.id, self.url)
@@ -109,25 +109,25 @@ impl fmt::Display for ObservedNode {
 /// Why a node doesn't respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DownReason {
-    /// Connection refused: nothing listens on its port.
+    /// The connection is refused: nothing listens on the node's port.
     Down,
-    /// It has reported this fatal error, and exited.
+    /// The node has reported this fatal error, and exited.
     Failed(String),
-    /// It has reported that the leader contradicts its history, and exited.
+    /// The node has reported that the leader contradicts its history, and exited.
     Diverged,
-    /// It has been restarted, and takes no part in Raft yet.
+    /// The node has been restarted, and takes no part in Raft yet.
     Starting(StartPhase),
-    /// A node without a cluster runs at its address: it has lost its data.
+    /// The node has lost its data: the process at its address belongs to no cluster.
     Empty,
-    /// This other member runs at its address.
+    /// Another member, with this id, now runs at the node's address.
     Replaced(NodeId),
     /// A node of another cluster runs at its address, and refuses calls with this error.
     OtherCluster(String),
-    /// Something listens there, but the handshake fails with this error.
+    /// Something listens at the node's address, but the handshake fails with this error.
     Rejected(String),
-    /// Its calls arrive, but no connection to its peer address can be opened. Holds that address and the error.
+    /// Calls from the node arrive, but its peer address can't be reached. Holds that address and the error.
     OneWay(String),
-    /// It still sends traffic, but doesn't respond in time.
+    /// The node still sends traffic, but doesn't respond in time.
     Slow,
     /// No response at all. Holds the error, once there is one.
     Unreachable(Option<String>),
@@ -136,7 +136,7 @@ pub(crate) enum DownReason {
 /// What a starting node is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartPhase {
-    /// It reads its data, or fetches a replacement from another node.
+    /// The node is reading its data, or fetching a replacement from another node.
     Loading,
     WaitingForSpace,
 }

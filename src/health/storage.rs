@@ -20,7 +20,7 @@ pub(crate) struct DiskUse {
     pub(crate) records: u64,
     /// Deleted messages and topics that the node can free.
     pub(crate) dead: u64,
-    /// Deleted ones in files that a backup or a snapshot reads.
+    /// Deleted data that can't be freed yet, because a backup or a snapshot is reading its files.
     pub(crate) held: u64,
     pub(crate) log: u64,
     /// All other files, also those of other programs.
@@ -50,10 +50,16 @@ impl Finding {
     }
 
     pub(crate) fn disk_low(node: NodeId, disk: DiskUse) -> Self {
-        let DiskUse { topics, .. } = disk;
-        let [free, watermark, messages, records, dead, held, log, other] =
-            [disk.free, disk.watermark, disk.messages, disk.records, disk.dead, disk.held, disk.log, disk.other]
-                .map(format_bytes);
+        let topics = disk.topics;
+        let free = format_bytes(disk.free);
+        let watermark = format_bytes(disk.watermark);
+        let messages = format_bytes(disk.messages);
+        let records = format_bytes(disk.records);
+        let dead = format_bytes(disk.dead);
+        let held = format_bytes(disk.held);
+        let log = format_bytes(disk.log);
+        let other = format_bytes(disk.other);
+
         let text = format!("The disk of node {node} has only {free} free.");
         let remedy = if disk.held > disk.watermark / 4 {
             format!("A backup or a snapshot holds {held} of deleted messages. Let it finish, or stop it")
@@ -85,13 +91,15 @@ impl Finding {
             let advice = "Bring back the voters that are down, or free disk space. Clients retry their publishes.";
             return Self::new(FindingCode::PublishesRefused, None, text, advice);
         }
+
         let text = "Publishes are refused, because the disks are nearly full.".to_owned();
         let advice = format!("{FREE_SPACE}, or enlarge the disks: publishes then resume automatically.");
         Self::new(FindingCode::PublishesRefused, None, text, &advice)
     }
 
     pub(crate) fn total_limit(kept: u64, limit: u64) -> Self {
-        let (kept, limit) = (format_bytes(kept), format_bytes(limit));
+        let kept = format_bytes(kept);
+        let limit = format_bytes(limit);
         let text = format!("The topics hold {kept}, and publishes that would exceed {limit} are refused.");
         Self::new(FindingCode::TotalLimit, None, text, &format!("{FREE_SPACE}, or raise `--max-total-bytes`."))
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::*;
 use crate::domain::{NodeId, Timestamp};
 
-/// A cluster with a letter for each node: up, down, slow (w), full disk, behind, cut off, stopping, or a learner that is down.
+/// Builds a cluster from one letter per node: `u` up, `d` down, `w` slow, `f` full disk, `b` behind, `c` cut off, `s`
+/// stopping, or `l` a learner that is down.
 fn observations(nodes: &str, writable: bool) -> Observations {
     let node = |(id, state): (u64, char)| ObservedNode {
         is_voter: state != 'l',
