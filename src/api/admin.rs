@@ -1,4 +1,4 @@
-//! The bodies that only the admin socket has.
+//! The request and response bodies that are used only on the admin socket.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub(crate) struct TransferBody {
     pub(crate) to: Option<NodeId>,
 }
 
-/// What a rebalancing does. Older nodes send no body.
+/// The response to a request to rebalance streams. Older nodes send no body.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(crate) struct RebalanceBody {
     pub(crate) nodes: Vec<RebalancedNode>,
@@ -26,7 +26,7 @@ pub(crate) struct RebalanceBody {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RebalancedNode {
     pub(crate) id: NodeId,
-    /// How many of its streams the node asks to move. Null if its release doesn't say.
+    /// How many of its streams the node asks to move. Null if its release doesn't report that.
     pub(crate) streams: Option<u64>,
 }
 
@@ -60,36 +60,36 @@ pub(crate) struct DifferenceBody {
     pub(crate) position: Option<u64>,
 }
 
-/// How the webhook is doing on the leader.
+/// The status of the webhook on the leader.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct WebhookBody {
-    /// The leader.
+    /// The leader's id.
     pub(crate) node: NodeId,
-    /// Whether it has a webhook.
+    /// Whether a webhook is configured on the leader.
     pub(crate) on: bool,
-    /// The age of the oldest message that waits.
+    /// The age of the oldest undelivered message.
     pub(crate) lag_seconds: u64,
-    /// Messages, since that node started.
+    /// The number of messages that the leader has delivered since its process started.
     pub(crate) delivered: u64,
     pub(crate) last_answer: Option<AnswerBody>,
     pub(crate) stuck: Option<StuckBody>,
-    /// The cursor after which the next leader would go on. Absent in 0.3.0.
+    /// The cursor after which a new leader would resume delivery. Absent in 0.3.0.
     pub(crate) saved: Option<String>,
 }
 
-/// The status of a response, or why there was none.
+/// The result of a webhook request: the HTTP status, or the error if there was no response.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct AnswerBody {
     pub(crate) at: String,
     pub(crate) text: String,
 }
 
-/// A message or a gap that fails in a request of its own.
+/// A message or a gap whose delivery fails even when it is sent alone.
 #[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct StuckBody {
     pub(crate) id: String,
-    /// Null for a gap.
+    /// The message's topic, or null for a gap.
     pub(crate) topic: Option<String>,
 }
 

@@ -20,11 +20,11 @@ pub(crate) struct ClusterBody {
     pub(crate) leader: Option<u64>,
     /// The Raft term, a number that increases with each leader election.
     pub(crate) term: u64,
-    // The oldest nodes report none.
+    // Optional, because the oldest releases don't report health.
     #[serde(default, deserialize_with = "if_readable")]
     #[schema(value_type = Health, required)]
     pub(crate) health: Option<Health>,
-    // Older nodes report none.
+    // Optional, because older releases don't report their data format.
     #[serde(default, deserialize_with = "if_readable")]
     #[schema(value_type = FormatBody, required)]
     pub(crate) format: Option<FormatBody>,
@@ -130,7 +130,7 @@ impl ClusterBody {
         self.voters().filter(|node| node.responds()).count()
     }
 
-    /// The nodes that don't respond, and are missed: ephemeral ones aren't.
+    /// Returns the nodes that don't respond, except ephemeral nodes, which are expected to disappear.
     pub(crate) fn down(&self) -> impl Iterator<Item = &NodeBody> {
         self.nodes.iter().filter(|node| !node.responds() && !node.ephemeral)
     }
@@ -150,7 +150,10 @@ impl fmt::Display for FormatBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { version, oldest_release, held_until } = self;
         write!(f, "data format {version}, which repl {oldest_release} and later can read")?;
-        held_until.iter().try_for_each(|until| write!(f, "; no newer one begins by itself before {until}"))
+        if let Some(until) = held_until {
+            write!(f, "; no newer one begins by itself before {until}")?;
+        }
+        Ok(())
     }
 }
 
@@ -159,7 +162,7 @@ impl NodeBody {
         self.role != RoleBody::Learner
     }
 
-    /// A draining node still responds.
+    /// Whether the node is reachable, which includes a draining node.
     pub(crate) fn responds(&self) -> bool {
         self.state == StateBody::Up || self.state == StateBody::Draining
     }

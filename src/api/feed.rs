@@ -9,7 +9,7 @@ use super::if_readable;
 use super::topics::TopicBody;
 use crate::health::{Counters, Event, Load, Point};
 
-/// The fields that aren't deserialized are for the console alone.
+/// One update of the feed. `repl top` doesn't deserialize the fields that only the web console uses.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Sample {
@@ -22,7 +22,7 @@ pub(crate) struct Sample {
     #[serde(skip_deserializing)]
     pub(crate) now: u64,
     pub(crate) node: Counters,
-    /// Of all nodes together. The oldest nodes don't report it.
+    /// The combined load of all nodes. The oldest releases don't report it.
     #[serde(default, deserialize_with = "if_readable")]
     pub(crate) load: Option<Load>,
     #[serde(skip_deserializing)]

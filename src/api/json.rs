@@ -32,7 +32,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// A variant of an enum to which a newer node may have added.
+/// A value of the enum `T`, or the name of a variant that only a newer release knows.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Open<T> {
@@ -46,14 +46,14 @@ impl<T: PartialEq> PartialEq<T> for Open<T> {
     }
 }
 
-/// Its name in JSON.
+/// Formats the variant as it is named in JSON.
 impl<T: Serialize> fmt::Display for Open<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// Reads a field that the reader can do without: `None` if it has another form than expected.
+/// Deserializes a non-essential field, and yields `None` instead of an error if it has an unexpected form.
 pub(crate) fn if_readable<'de, D: Deserializer<'de>, T: DeserializeOwned>(field: D) -> Result<Option<T>, D::Error> {
     Ok(T::deserialize(Value::deserialize(field)?).ok())
 }

@@ -1,12 +1,12 @@
-//! The JSON bodies that both ends know: the routes of `http` write them, and the commands of `cli` read them, or the other
-//! way round. Bodies that no command uses stand beside their routes. There is no I/O here.
+//! The JSON bodies that the routes of `http` and the commands of `cli` share. Bodies that no command uses are defined
+//! beside their routes. There is no I/O here.
 //!
 //! A node refuses a request with a field that it doesn't know, so requests leave out what isn't set. A command may talk to
 //! an older or a newer node, so responses are tolerant: unknown fields are ignored, unknown variants are kept as text
 //! ([`Open`]), and a field that a released node doesn't send is optional.
 //!
-//! The defaults of type parameters are what a node uses. A command reads the items of a list (`T`) as plain JSON, to print
-//! them as they were sent, and sends a `Name` as it was typed, for the node to judge.
+//! Nodes use the defaults of the type parameters. A command instead reads list items (`T`) as plain JSON, to print them
+//! unchanged, and sends a `Name` as the user typed it, for the node to validate.
 //!
 //! The comments on types with a schema, and on their fields, are published in the OpenAPI document.
 

@@ -62,15 +62,15 @@ pub(crate) struct UserTopic {
     pub(crate) nodes: Option<Vec<u64>>,
 }
 
-/// The data of a `repl.presence` event. It is written by `broker::frame::Control`, which borrows what it sends and so can't be
-/// read. The tests of `repl presence --follow` keep the two alike.
+/// The data of a `repl.presence` event, for reading. Nodes write it with `broker::frame::Control`, which borrows its
+/// fields and so can't be deserialized. The tests of `repl presence --follow` check that the two types agree.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum PresenceEvent {
     Roster {
         version: u64,
         members: Vec<MemberBody>,
-        /// Whether the topic has no presence.
+        /// Whether presence is disabled for the topic.
         #[serde(default)]
         off: bool,
     },
@@ -87,7 +87,7 @@ pub(crate) enum PresenceEvent {
     },
 }
 
-/// Goes through a [`Value`], since a [`RawValue`] can't be read inside an untagged enum.
+/// Deserializes a member's data through a [`Value`], since a [`RawValue`] can't be read inside an untagged enum.
 fn member_data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     let data = Option::<Value>::deserialize(deserializer)?;
     data.as_ref().map(to_raw_value).transpose().map_err(serde::de::Error::custom)

@@ -86,7 +86,8 @@ pub(crate) fn expire_after_seconds(expiry: Expiry) -> Option<u64> {
     }
 }
 
-/// `expireAfterSeconds` in a request, in which `null` means never, and is not the same as no such field.
+/// Serde functions for `expireAfterSeconds` in a request. They distinguish `null`, which means never, from an absent
+/// field.
 pub(super) mod expiry {
     use std::num::NonZeroU64;
 
@@ -104,17 +105,17 @@ pub(super) mod expiry {
     }
 }
 
-/// Reads `endAfterSeconds`, as [`expiry`] does.
+/// Deserializes `endAfterSeconds`. `null` becomes `Some(None)`, to distinguish it from an absent field.
 pub(super) fn end_after<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<u32>>, D::Error> {
     let max = Ending::AFTER_SECONDS_MAX;
-    let seconds = Option::<u32>::deserialize(deserializer).ok();
-    let seconds = seconds.filter(|seconds| seconds.is_none_or(|seconds| (1..=max).contains(&seconds)));
-    seconds
-        .map(Some)
-        .ok_or_else(|| serde::de::Error::custom(format!("`endAfterSeconds` must be from 1 to {max}, or null")))
+    match Option::<u32>::deserialize(deserializer) {
+        Ok(None) => Ok(Some(None)),
+        Ok(Some(seconds)) if (1..=max).contains(&seconds) => Ok(Some(Some(seconds))),
+        _ => Err(serde::de::Error::custom(format!("`endAfterSeconds` must be from 1 to {max}, or null"))),
+    }
 }
 
-/// Reads `presenceLog`, as [`expiry`] does.
+/// Deserializes `presenceLog`. `null` becomes `Some(None)`, to distinguish it from an absent field.
 pub(super) fn presence_log<'de, D: Deserializer<'de>, Name: From<TopicName>>(
     deserializer: D,
 ) -> Result<Option<Option<Name>>, D::Error> {
