@@ -7,68 +7,71 @@ use std::sync::Arc;
 
 use super::{HIDDEN, TextError};
 
-/// A file, or a variable with what the file would hold. `Debug` and `Display` show only its [name](Self::name).
+/// A file, or an environment variable that holds a file's content. `Debug` and `Display` show only its
+/// [name](Self::name).
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Input(Place);
+pub(crate) struct Input(Source);
 
 #[derive(Clone, PartialEq, Eq)]
-enum Place {
+enum Source {
     File { path: PathBuf, is_shown: bool },
     Variable { name: &'static str, content: Arc<str> },
 }
 
 impl Input {
-    /// Does blocking I/O, to see whether the path may be shown.
+    /// Creates an input for a file. Does blocking I/O to decide whether the path is safe to show in messages.
     pub(crate) fn file(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
-        Self(Place::File { is_shown: is_file_name(&path), path })
+        Self(Source::File { is_shown: is_file_name(&path), path })
     }
 
-    /// Shows no path of a list if one is hidden: they may be the pieces of a secret with commas.
+    /// Creates an input for each path. If one path must be hidden, all are, since they may be fragments of a secret
+    /// that contains commas.
     pub(crate) fn files(paths: Vec<PathBuf>) -> Vec<Self> {
         let is_shown = paths.iter().all(|path| is_file_name(path));
-        paths.into_iter().map(|path| Self(Place::File { path, is_shown })).collect()
+        paths.into_iter().map(|path| Self(Source::File { path, is_shown })).collect()
     }
 
     pub(crate) fn variable(name: &'static str, content: &str) -> Self {
-        Self(Place::Variable { name, content: content.into() })
+        Self(Source::Variable { name, content: content.into() })
     }
 
-    /// `None` for a variable. Not for messages: it may be a secret that was given in place of a path.
+    /// Returns the file's path, or `None` for a variable. Never print it: the user may have passed a secret instead of
+    /// a path.
     pub(crate) fn path(&self) -> Option<&Path> {
         match &self.0 {
-            Place::File { path, .. } => Some(path),
-            Place::Variable { .. } => None,
+            Source::File { path, .. } => Some(path),
+            Source::Variable { .. } => None,
         }
     }
 
-    /// What messages call it.
+    /// Returns a name that is safe to print: the path, the variable's name, or `***`.
     pub(crate) fn name(&self) -> PathBuf {
         match &self.0 {
-            Place::File { path, is_shown: true } => path.clone(),
-            Place::File { is_shown: false, .. } => HIDDEN.into(),
-            Place::Variable { name, .. } => name.into(),
+            Source::File { path, is_shown: true } => path.clone(),
+            Source::File { is_shown: false, .. } => HIDDEN.into(),
+            Source::Variable { name, .. } => name.into(),
         }
     }
 
-    /// As [`super::read`].
+    /// Returns the variable's content, or reads the file with [`super::read`].
     pub(crate) fn read(&self) -> io::Result<Vec<u8>> {
         match &self.0 {
-            Place::File { path, is_shown: true } => super::read(path),
-            Place::File { path, is_shown: false } => {
+            Source::File { path, is_shown: true } => super::read(path),
+            Source::File { path, is_shown: false } => {
                 super::read(path).map_err(|error| io::Error::new(error.kind(), TextError::NoFileName))
             }
-            Place::Variable { content, .. } => Ok(content.as_bytes().to_vec()),
+            Source::Variable { content, .. } => Ok(content.as_bytes().to_vec()),
         }
     }
 
-    /// As [`Self::read`], but nothing except whitespace is an error.
+    /// Like [`Self::read`], but fails if the content is empty or only whitespace.
     pub(crate) fn read_non_empty(&self) -> io::Result<Vec<u8>> {
         let text = self.read()?;
         if text.trim_ascii().is_empty() { Err(TextError::Empty.into()) } else { Ok(text) }
     }
 
-    /// As [`Self::read`], for UTF-8.
+    /// Like [`Self::read`], but fails if the content is not UTF-8.
     pub(crate) fn read_to_string(&self) -> io::Result<String> {
         String::from_utf8(self.read()?).map_err(|_| TextError::Encoding.into())
     }
@@ -86,7 +89,8 @@ impl fmt::Debug for Input {
     }
 }
 
-/// Whether a path is clearly one, and not a secret in its place: it or one of its folders exists, or no secret looks like it.
+/// Whether `path` is clearly a path, and not a secret that was passed by mistake: either it doesn't look like a secret,
+/// or it or one of its parent directories exists.
 pub(crate) fn is_file_name(path: &Path) -> bool {
     const EXTENSIONS: [&str; 7] = [".pem", ".key", ".crt", ".pub", ".json", ".jwks", ".txt"];
     // No setting takes a shorter secret.
@@ -94,9 +98,14 @@ pub(crate) fn is_file_name(path: &Path) -> bool {
 
     let text = path.to_string_lossy();
     let has_only = |others: &str| text.chars().all(|letter| letter.is_ascii_lowercase() || others.contains(letter));
-    // Base64 may begin with a slash, but has capitals.
-    let is_anchored = text.starts_with(['/', '~']) || EXTENSIONS.iter().any(|extension| text.ends_with(extension));
-    is_anchored && has_only("0123456789~/._-")
-        || text.len() < SECRET_BYTES_MIN && has_only("/._-")
-        || path.ancestors().any(|part| part.parent().is_some() && part.symlink_metadata().is_ok())
+    let has_path_syntax = text.starts_with(['/', '~']) || EXTENSIONS.iter().any(|extension| text.ends_with(extension));
+    // Base64 may begin with a slash too, but contains capital letters.
+    let looks_like_path = has_path_syntax && has_only("0123456789~/._-");
+    let is_short_name = text.len() < SECRET_BYTES_MIN && has_only("/._-");
+    if looks_like_path || is_short_name {
+        return true;
+    }
+
+    // The root directory always exists, so it doesn't count.
+    path.ancestors().any(|part| part.parent().is_some() && part.symlink_metadata().is_ok())
 }

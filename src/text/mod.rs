@@ -24,7 +24,7 @@ pub(crate) const HIDDEN: &str = "***";
 
 const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// A CA bundle is a few hundred kilobytes. A wrong path must not fill the memory.
+/// The size limit keeps a wrong path from exhausting memory. It leaves room for a CA bundle of a few hundred kilobytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -57,9 +57,9 @@ impl From<TextError> for io::Error {
 /// The text is UTF-16, with or without a BOM.
 pub(crate) fn strip_bom(text: &[u8]) -> Result<&[u8], TextError> {
     match text {
-        // Files begin with an ASCII character. Without that condition, one of 32,768 random secrets would be refused.
+        // Require an ASCII character after a UTF-16 BOM. The BOM alone would match one in 32,768 random secrets.
         [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..] => Err(TextError::Utf16),
-        // Without a BOM, require three such characters, which a random secret is unlikely to match.
+        // Without a BOM, require three ASCII characters in UTF-16, which a random secret is unlikely to match.
         [a, 0, b, 0, c, 0, ..] | [0, a, 0, b, 0, c, ..] if ![a, b, c].contains(&&0) => Err(TextError::Utf16),
         _ => Ok(text.strip_prefix(BOM).unwrap_or(text)),
     }
@@ -75,10 +75,10 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(strip_bom(&text)?.to_vec()) }
 }
 
-/// As [`read`], for a file in UTF-8.
+/// Like [`read`], but returns a string.
 ///
 /// # Errors
-/// The same, or it is not UTF-8.
+/// [`read`] fails, or the file is not UTF-8.
 pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
     String::from_utf8(read(path)?).map_err(|_| TextError::Encoding.into())
 }
@@ -87,11 +87,11 @@ pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
 /// shell that reads one with CRLF leaves the CR, and `$(cat FILE)` leaves a byte-order mark.
 pub(crate) fn unquoted(value: &str) -> &str {
     let inner = without_outer_quotes(value);
-    // In `"a","b"` they belong to two values.
+    // In a list such as `"a","b"`, the first and the last quote are not a pair.
     if inner.contains(['"', '\'']) { trimmed(value) } else { inner }
 }
 
-/// As [`unquoted`], for a single value, which may have quotes of its own.
+/// Like [`unquoted`], but removes the outer quotes even if there are more quotes inside.
 pub(crate) fn without_outer_quotes(value: &str) -> &str {
     let value = trimmed(value);
     ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value)

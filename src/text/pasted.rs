@@ -1,4 +1,4 @@
-//! What comes along when people paste a value from a web page, a chat or an `.env` file.
+//! Detects stray characters in a value that was pasted from a web page, a chat or an `.env` file.
 
 use thiserror::Error;
 
@@ -6,7 +6,7 @@ use super::public::is_placeholder;
 
 pub(super) const QUOTES: [char; 3] = ['"', '\'', '`'];
 
-/// Something in a secret that is hardly meant to be a part of it. No message quotes the secret.
+/// Text in a secret that was probably pasted by accident. The error messages never quote the secret.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(crate) enum Debris {
     #[error("has {0}")]
@@ -26,19 +26,25 @@ pub(crate) enum Debris {
 impl Debris {
     pub(crate) fn find(secret: &str) -> Option<Self> {
         let secret = secret.trim_ascii();
-        let kinds = [
-            (assigned_value(secret).is_some(), Self::Assignment),
-            (secret.starts_with('$') && is_placeholder(secret), Self::Reference),
-            (secret.contains(" #") || secret.contains("\t#"), Self::Comment),
-            (secret.starts_with(QUOTES) || secret.ends_with(QUOTES), Self::Quote),
-            (secret.ends_with("\\n"), Self::EscapedNewline),
-        ];
-        let lookalike = Lookalike::find(secret).map(Self::Lookalike);
-        lookalike.or(kinds.into_iter().find_map(|(applies, kind)| applies.then_some(kind)))
+        if let Some(lookalike) = Lookalike::find(secret) {
+            Some(Self::Lookalike(lookalike))
+        } else if assigned_value(secret).is_some() {
+            Some(Self::Assignment)
+        } else if secret.starts_with('$') && is_placeholder(secret) {
+            Some(Self::Reference)
+        } else if secret.contains(" #") || secret.contains("\t#") {
+            Some(Self::Comment)
+        } else if secret.starts_with(QUOTES) || secret.ends_with(QUOTES) {
+            Some(Self::Quote)
+        } else if secret.ends_with("\\n") {
+            Some(Self::EscapedNewline)
+        } else {
+            None
+        }
     }
 }
 
-/// A character that looks like one of ASCII, or like nothing.
+/// A Unicode character that is invisible, or easily mistaken for an ASCII character.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("{name} (U+{:04X})", u32::from(*letter))]
 pub(crate) struct Lookalike {
@@ -47,7 +53,8 @@ pub(crate) struct Lookalike {
 }
 
 impl Lookalike {
-    /// What to append to the error for an invalid text. Empty if it has no lookalike.
+    /// Returns a suffix for an error message that names the first lookalike in `text`, or an empty string if there is
+    /// none.
     pub(crate) fn remark(text: &str) -> String {
         Self::find(text).map(|found| format!("; it has {found}")).unwrap_or_default()
     }
@@ -69,17 +76,18 @@ impl Lookalike {
     }
 }
 
-/// What follows the name of a variable, as in a shell or in YAML.
+/// Returns the value if `text` is an assignment: `NAME=value` as in a shell, or `NAME: value` as in YAML.
 pub(super) fn assigned_value(text: &str) -> Option<&str> {
     let text = text.trim_start_matches("export ");
     let mut splits = [text.split_once('='), text.split_once(": ")].into_iter().flatten();
-    // Base64 and base32 end with `=`.
+    // Don't mistake the `=` padding of base64 or base32 for an assignment.
     let is_assignment =
-        |(name, value): &(&str, &str)| is_variable_name(name.trim_end()) && value.contains(|it| it != '=');
+        |(name, value): &(&str, &str)| is_variable_name(name.trim_end()) && value.contains(|letter| letter != '=');
     splits.find(is_assignment).map(|(_, value)| value)
 }
 
-/// A random password may begin with a few capitals and `=`.
+/// Whether `text` looks like the name of an environment variable. Short names don't count, since a random password may
+/// begin with a few capitals and `=`.
 pub(super) fn is_variable_name(text: &str) -> bool {
     text.len() >= "SECRET".len() && text.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
 }

@@ -1,7 +1,7 @@
-//! Texts that others know or can guess, and that therefore are no secret.
+//! Detects values that are unsafe as secrets, because others know them or can guess them.
 //!
-//! A random secret must never be taken for one. So each rule needs a long marker, or a short one around a text that reads like
-//! a name. A key without any wrapping, such as the 32 bytes of Ed25519, can't be told from a secret.
+//! A random secret must never be rejected. Each rule therefore requires a long marker, or short markers around readable
+//! text. A raw public key, such as the 32 bytes of Ed25519, can't be distinguished from a secret.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -12,7 +12,8 @@ use thiserror::Error;
 
 use super::pasted::{QUOTES, assigned_value, is_variable_name};
 
-/// What stands in place of a secret. No message quotes it: it may be a secret after all.
+/// A kind of public value that was given instead of a secret. The error messages never quote the value, in case it is a
+/// secret after all.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(crate) enum PublicText {
     #[error(
@@ -34,20 +35,27 @@ pub(crate) enum Placeholders {
 }
 
 impl PublicText {
-    /// As [`Self::find`], but only what can't be used as a secret.
+    /// Like [`Self::find`], but ignores a placeholder if placeholders are allowed.
     pub(crate) fn refused(secret: &[u8], placeholders: Placeholders) -> Option<Self> {
-        Self::find(secret).filter(|kind| *kind != Self::Placeholder || placeholders == Placeholders::Refused)
+        match Self::find(secret) {
+            Some(Self::Placeholder) if placeholders == Placeholders::Allowed => None,
+            found => found,
+        }
     }
 
     pub(crate) fn find(secret: &[u8]) -> Option<Self> {
         let text = String::from_utf8_lossy(secret);
-        let text = bare(assigned_value(text.trim()).unwrap_or(&text));
-        let kinds = [
-            (is_key(secret, ENCODINGS_MAX), Self::Key),
-            (is_placeholder(text) || is_example(text), Self::Placeholder),
-            (is_reference(text), Self::Reference),
-        ];
-        kinds.into_iter().find_map(|(applies, kind)| applies.then_some(kind))
+        let text = trim_debris(assigned_value(text.trim()).unwrap_or(&text));
+
+        if is_public_key(secret, ENCODINGS_MAX) {
+            Some(Self::Key)
+        } else if is_placeholder(text) || is_example(text) {
+            Some(Self::Placeholder)
+        } else if is_reference(text) {
+            Some(Self::Reference)
+        } else {
+            None
+        }
     }
 }
 
@@ -57,24 +65,25 @@ impl From<PublicText> for io::Error {
     }
 }
 
-/// A key in base64 is encoded once more for a secret of Kubernetes.
+/// How many layers of base64 or hex are decoded. A key in base64 gets a second layer in a Kubernetes secret.
 const ENCODINGS_MAX: u8 = 2;
 
-/// Without what was pasted around it.
-fn bare(text: &str) -> &str {
+/// Removes quotes, commas, whitespace and non-ASCII characters from both ends.
+fn trim_debris(text: &str) -> &str {
     text.trim_matches(|letter: char| !letter.is_ascii_graphic() || QUOTES.contains(&letter) || letter == ',')
 }
 
-/// A private key is a secret, although it contains the public one.
-fn is_key(bytes: &[u8], encodings: u8) -> bool {
+/// Whether `bytes` is a public key or a certificate, under at most `encodings` layers of base64 or hex. A private key
+/// doesn't count, although it contains the public key.
+fn is_public_key(bytes: &[u8], encodings: u8) -> bool {
     let text = String::from_utf8_lossy(bytes).replace("\\r", "").replace("\\n", "");
-    let is_encoded = |decoded: Vec<u8>| is_key(&decoded, encodings - 1);
-    is_binary_key(bytes) || is_written_key(&text) || encodings > 0 && decodings(&text).any(is_encoded)
+    let is_encoded = |decoded: Vec<u8>| is_public_key(&decoded, encodings - 1);
+    is_binary_key(bytes) || is_textual_key(&text) || (encodings > 0 && decodings(&text).any(is_encoded))
 }
 
 fn is_binary_key(bytes: &[u8]) -> bool {
     match bytes {
-        // A sequence in DER. That of a private key begins with a version.
+        // A DER sequence. A private key's sequence begins with a version number, and matches none of these cases.
         [0x30, 0x82, _, _, content @ ..] | [0x30, 0x81, _, content @ ..] | [0x30, 0..=0x7f, content @ ..] => matches!(
             content,
             // The identifier of an algorithm (RFC 5280, section 4.1).
@@ -91,33 +100,39 @@ fn is_binary_key(bytes: &[u8]) -> bool {
     }
 }
 
-/// PEM, JWK, XML, OpenSSH or Standard Webhooks, also if a shell or a form has changed its spaces and quotes.
-fn is_written_key(text: &str) -> bool {
+/// Whether `text` is a public key in PEM, JWK, XML, OpenSSH or Standard Webhooks format. Whitespace and quotes are
+/// ignored, since a shell or a web form may have changed them.
+fn is_textual_key(text: &str) -> bool {
     let text = text.replace(|letter: char| letter.is_whitespace() || QUOTES.contains(&letter) || letter == '\\', "");
     let has = |markers: &[&str]| markers.iter().any(|marker| text.contains(marker));
-    has(&["--BEGIN"]) && has(&["PUBLIC", "CERTIFICATE"]) && !has(&["PRIVATE"])
-        || has(&["kty:RSA", "kty:EC", "kty:OKP"]) && !has(&["{d:", ",d:"])
-        || has(&["<Modulus>"]) && !has(&["<D>"])
-        || has(&["AAAAB3NzaC1", "AAAAC3NzaC1", "AAAAE2VjZHNh"]) && !has(&["PRIVATE"])
-        || text.starts_with("whpk_")
+
+    let is_pem = has(&["--BEGIN"]) && has(&["PUBLIC", "CERTIFICATE"]) && !has(&["PRIVATE"]);
+    let is_jwk = has(&["kty:RSA", "kty:EC", "kty:OKP"]) && !has(&["{d:", ",d:"]);
+    let is_xml = has(&["<Modulus>"]) && !has(&["<D>"]);
+    let is_openssh = has(&["AAAAB3NzaC1", "AAAAC3NzaC1", "AAAAE2VjZHNh"]) && !has(&["PRIVATE"]);
+    is_pem || is_jwk || is_xml || is_openssh || text.starts_with("whpk_")
 }
 
-/// What a text would mean in base64 and in hex, whatever separates its digits. A label is shorter than the first line of a key.
+/// Decodes `text` both as base64 and as hex, ignoring any separators between the digits.
 fn decodings(text: &str) -> impl Iterator<Item = Vec<u8>> {
+    // Start at the longest word, to skip a label such as `base64:`, which is shorter than a key's first line.
     let words = text.split(|letter: char| letter.is_whitespace() || ":,=".contains(letter));
     let longest = words.min_by_key(|word| Reverse(word.len())).and_then(|word| text.find(word));
-    let text = bare(text.split_at(longest.unwrap_or(0)).1).trim_start_matches("whsec_");
+    let text = trim_debris(text.split_at(longest.unwrap_or(0)).1).trim_start_matches("whsec_");
+
     let mut digits = text.replace('-', "+").replace('_', "/").into_bytes();
     digits.retain(|digit| digit.is_ascii_alphanumeric() || b"+/".contains(digit));
     digits.truncate(digits.len() / 4 * 4);
+
     let nibbles: Vec<_> = text.trim_start_matches("0x").chars().filter_map(|digit| digit.to_digit(16)).collect();
     let hex = nibbles.as_chunks::<2>().0.iter().map(|[high, low]| u8::try_from(high * 16 + low).ok()).collect();
     [STANDARD_NO_PAD.decode(digits).ok(), hex].into_iter().flatten()
 }
 
-/// A URL, or the name of a secret at AWS, Azure, Google or HashiCorp, or one that a tool should have decrypted.
+/// Whether `text` only refers to a secret: it is a URL, the name of a secret at AWS, Azure, Google or HashiCorp, or a
+/// ciphertext that a tool should have decrypted.
 fn is_reference(text: &str) -> bool {
-    const STARTS: [&str; 13] = [
+    const PREFIXES: [&str; 13] = [
         "arn:aws",
         "ssm:",
         "secretsmanager:",
@@ -132,15 +147,16 @@ fn is_reference(text: &str) -> bool {
         "ENC(",
         "$ANSIBLE_VAULT",
     ];
+
     let in_scheme = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "+-".contains(letter);
     text.split_once("://").is_some_and(|(scheme, _)| scheme.len() >= 2 && scheme.chars().all(in_scheme))
-        || STARTS.iter().any(|start| text.starts_with(start))
+        || PREFIXES.iter().any(|prefix| text.starts_with(prefix))
         || ["/secrets/", "secret/data/"].iter().any(|path| text.contains(path))
 }
 
-/// What a shell or a template would have replaced.
+/// Whether `text` is a variable or an expression that a shell or a template engine should have replaced.
 pub(super) fn is_placeholder(text: &str) -> bool {
-    const OF_TEMPLATES: [(&str, &str); 10] = [
+    const TEMPLATE_DELIMITERS: [(&str, &str); 10] = [
         ("${", "}"),
         ("$(", ")"),
         ("$[", "]"),
@@ -152,19 +168,26 @@ pub(super) fn is_placeholder(text: &str) -> bool {
         ("[[", "]]"),
         ("%env(", ")%"),
     ];
-    // Random secrets have these far more often.
-    const PLAIN: [(&str, &str); 6] = [("<", ">"), ("[", "]"), ("{", "}"), ("%", "%"), ("@", "@"), ("__", "__")];
+    // Random secrets match these delimiters far more often, so the text between them is checked more strictly.
+    const SIMPLE_DELIMITERS: [(&str, &str); 6] =
+        [("<", ">"), ("[", "]"), ("{", "}"), ("%", "%"), ("@", "@"), ("__", "__")];
 
     let inner = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
     let is_plain = |name: &str| name.chars().all(|letter| letter.is_alphanumeric() || " _-.:/#".contains(letter));
     let mut embedded = text.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
-    OF_TEMPLATES.into_iter().filter_map(inner).any(|name| name.contains(' ') || is_plain(name) || is_readable(name))
-        || PLAIN.into_iter().filter_map(inner).any(|name| is_plain(name) && is_readable(name))
-        || text.strip_prefix('$').is_some_and(is_variable_name)
-        || embedded.any(|(name, _)| is_variable_name(name)) && is_readable(text)
+
+    let is_template = TEMPLATE_DELIMITERS
+        .into_iter()
+        .filter_map(inner)
+        .any(|name| name.contains(' ') || is_plain(name) || is_readable(name));
+    let is_delimited_name =
+        SIMPLE_DELIMITERS.into_iter().filter_map(inner).any(|name| is_plain(name) && is_readable(name));
+    let is_variable = text.strip_prefix('$').is_some_and(is_variable_name);
+    let contains_variable = embedded.any(|(name, _)| is_variable_name(name)) && is_readable(text);
+    is_template || is_delimited_name || is_variable || contains_variable
 }
 
-/// What manuals and example files have in place of a secret, such as the default key of Mercure.
+/// Whether `text` is a sample secret from a manual or an example file, such as Mercure's default key.
 fn is_example(text: &str) -> bool {
     const PHRASES: [&str; 12] = [
         " changeme",
@@ -180,20 +203,21 @@ fn is_example(text: &str) -> bool {
         " goes here ",
         " a string secret at least ",
     ];
+
     let sentence = format!(" {} ", words(text).join(" ").to_lowercase());
     PHRASES.iter().any(|phrase| sentence.contains(phrase))
-        || sentence.starts_with(" your ") && [" secret ", " key "].iter().any(|noun| sentence.contains(noun))
+        || (sentence.starts_with(" your ") && [" secret ", " key "].iter().any(|noun| sentence.contains(noun)))
 }
 
-/// Whether at least half of a text is words of some length.
+/// Whether at least half of `text` consists of words with three or more letters.
 fn is_readable(text: &str) -> bool {
     words(text).iter().map(String::len).filter(|len| *len >= 3).sum::<usize>() * 2 >= text.len()
 }
 
-/// The runs of letters, also those of `camelCase`.
+/// Splits `text` into runs of letters. In `camelCase`, a capital starts a new word.
 fn words(text: &str) -> Vec<String> {
     let continues = |a: &u8, b: &u8| {
-        a.is_ascii_alphabetic() && b.is_ascii_lowercase() || a.is_ascii_uppercase() && b.is_ascii_uppercase()
+        (a.is_ascii_alphabetic() && b.is_ascii_lowercase()) || (a.is_ascii_uppercase() && b.is_ascii_uppercase())
     };
     let runs = text.as_bytes().chunk_by(continues).filter(|run| run.iter().all(u8::is_ascii_alphabetic));
     runs.map(|run| String::from_utf8_lossy(run).into_owned()).collect()
@@ -207,10 +231,11 @@ mod tests {
     use super::*;
     use crate::fuzz::Target;
 
-    /// A key as it is saved or pasted.
+    /// Returns a key in the various encodings in which users save or paste it.
     fn wrappings(pem: &str) -> Vec<Vec<u8>> {
         let der = pem::parse(pem).expect("PEM").into_contents();
-        let (bare, hex) = (STANDARD.encode(&der), der.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>());
+        let bare = STANDARD.encode(&der);
+        let hex: Vec<_> = der.iter().map(|byte| format!("{byte:02x}")).collect();
         let texts = [
             pem.to_owned(),
             format!("{pem:?}"),
@@ -306,7 +331,7 @@ mod tests {
         let alphabets: [&[u8]; 5] = [
             b"0123456789abcdef",
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/",
-            // That of Django.
+            // The alphabet of Django's secret keys.
             b"abcdefghijklmnopqrstuvwxyz0123456789!@#$%^&*(-_=+)",
             &printable,
             &Vec::from_iter(0..=u8::MAX),

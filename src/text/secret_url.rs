@@ -15,14 +15,14 @@ impl<T> SecretUrl<T> {
         Self(url)
     }
 
-    /// For requests, not for messages.
+    /// Returns the complete URL, for making requests. Never print it.
     pub(crate) fn expose(&self) -> &T {
         &self.0
     }
 }
 
 impl<T: AsRef<str>> SecretUrl<T> {
-    /// What to show if the rest may be a secret, too.
+    /// Hides everything but the scheme, for URLs whose host or path may also be secret.
     pub(crate) fn only_scheme(&self) -> String {
         match self.0.as_ref().split_once("://") {
             Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => {
@@ -37,7 +37,9 @@ impl<T: AsRef<str>> fmt::Display for SecretUrl<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.as_ref();
         let (base, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
-        // A password may have any character, and one whose `@` is missing looks like a port.
+
+        // A password may contain any character, so it can't be cut out reliably. If the `@` after it is missing, it
+        // parses as an invalid port. Show only the scheme in both cases.
         let has_bad_port = Url::parse(text) == Err(url::ParseError::InvalidPort);
         match rest.chars().next() {
             _ if text.contains('@') || has_bad_port => f.write_str(&self.only_scheme()),
