@@ -57,10 +57,12 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
         LogFormat::Text => true,
         LogFormat::Json => false,
     };
+
     let filter = parse_filter(filter)?;
     let writer = WRITER.get_or_init(|| LogWriter::start(io::stderr(), lines_lost())).clone();
     let subscriber: Box<dyn Subscriber + Send + Sync> =
         if as_text { Box::new(text(filter, writer, stderr_is_terminal)) } else { Box::new(json(filter, writer)) };
+
     subscriber.try_init().map_err(LoggingError::Installed)?;
     panic::set_hook(Box::new(log_panic));
     Ok(())
@@ -87,7 +89,7 @@ pub fn check(filter: &str) -> Result<(), LoggingError> {
     parse_filter(filter).map(drop)
 }
 
-/// A line per event, coloured if `ansi`.
+/// Builds a subscriber that writes one line of text per event, coloured if `ansi` is set.
 fn text(
     filter: EnvFilter,
     writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -98,7 +100,8 @@ fn text(
     builder.with_env_filter(filter).with_writer(writer).finish()
 }
 
-/// An object per line: the fields of the event, and `timestamp`, `level`, `target` and `message`.
+/// Builds a subscriber that writes one JSON object per line, with the event's fields and `timestamp`, `level`, `target`
+/// and `message`.
 fn json(
     filter: EnvFilter,
     writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -112,9 +115,11 @@ fn json(
 /// Adds the id of the current trace, if there is one, to the end of each line.
 struct Traced<F> {
     format: F,
-    /// The end of a line without a trace.
+    /// The line ending that `format` writes, which is removed to append the trace id.
     end: &'static str,
+    /// The text before the trace id.
     before: &'static str,
+    /// The text after the trace id, including the line ending.
     after: &'static str,
 }
 
@@ -126,6 +131,7 @@ where
 {
     fn format_event(&self, fields: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let Some(context) = trace::current() else { return self.format.format_event(fields, to, event) };
+
         let mut line = String::new();
         self.format.format_event(fields, Writer::new(&mut line), event)?;
         let line = line.strip_suffix(self.end).unwrap_or(&line);
@@ -136,9 +142,11 @@ where
 fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
     if let Some(level) = parse_level(text) {
         // openraft warns ten times a second while a node is down. `rpc` logs that once.
-        let (libraries, raft) = (level.min(LevelFilter::WARN), level.min(LevelFilter::ERROR));
+        let raft = level.min(LevelFilter::ERROR);
+        let libraries = level.min(LevelFilter::WARN);
         return Ok(EnvFilter::new(format!("{libraries},openraft={raft},repl={level}")));
     }
+
     // `EnvFilter` treats a single word as a module name, so a misspelt level would disable the log.
     let is_directive = |directive: &str| directive.contains(['=', '[']) || parse_level(directive).is_some();
     if !text.split(',').all(is_directive) {
@@ -149,18 +157,20 @@ fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
 
 fn parse_level(text: &str) -> Option<LevelFilter> {
     // `LevelFilter` parses an empty string as `error`.
-    text.parse().ok().filter(|_| !text.is_empty())
+    if text.is_empty() { None } else { text.parse().ok() }
 }
 
-/// Safe to log: panic messages contain no user data, since its types don't print it.
+/// Logs a panic. Its message contains no user data, since the types that hold such data don't print it.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let payload = panic.payload();
     let message = payload.downcast_ref::<&str>().copied();
     let message = message.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("?");
     let location = panic.location().map(ToString::to_string);
+
     // Captured only if RUST_BACKTRACE is set.
     let backtrace = Backtrace::capture();
     let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
+
     error!(thread = thread::current().name(), location, backtrace, "panicked: {message}");
     // The panic may end the process.
     flush();

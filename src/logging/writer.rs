@@ -44,40 +44,45 @@ impl LogWriter {
     /// Starts the thread. `lost` counts the lines that are lost.
     pub(super) fn start(out: impl Write + Send + 'static, lost: Counter) -> Self {
         let writer = Self { shared: Arc::default(), lost };
-        let to_write = writer.clone();
-        thread::spawn(move || to_write.run(out));
+        let background = writer.clone();
+        thread::spawn(move || background.run(out));
         writer
     }
 
     /// Writes lines as they come, for ever.
     fn run(&self, mut out: impl Write) {
-        let (mut reported, mut is_torn) = (0, false);
+        let mut reported_lost = 0;
+        let mut is_torn = false;
         loop {
             for line in self.take().split_inclusive(|byte| *byte == b'\n') {
-                // Part of the line before it may have fitted on the disk.
+                // A failed write may have left a partial line, so start a new one.
                 let separated = if is_torn { out.write_all(b"\n") } else { Ok(()) };
                 is_torn = separated.and_then(|()| out.write_all(line)).is_err();
                 if is_torn {
                     self.lost.inc();
                     continue;
                 }
+
                 let lost = self.lost.get();
-                if lost > reported {
-                    let lines = lost - mem::replace(&mut reported, lost);
+                if lost > reported_lost {
+                    let lines = lost - reported_lost;
+                    reported_lost = lost;
                     warn!(lines, "dropped log lines that could not be written");
                 }
             }
         }
     }
 
-    /// Waits for lines, and takes all.
+    /// Blocks until lines are pending, and takes all of them.
     fn take(&self) -> Vec<u8> {
         let mut pending = self.pending();
         pending.is_writing = false;
         self.shared.changed.notify_all();
+
         let has_none = |pending: &mut Pending| pending.lines.is_empty();
         let waited = self.shared.changed.wait_while(pending, has_none);
         let mut pending = waited.unwrap_or_else(PoisonError::into_inner);
+
         pending.is_writing = true;
         mem::take(&mut pending.lines)
     }
@@ -146,7 +151,8 @@ mod tests {
     }
 
     fn piped() -> (LogWriter, Counter, Receiver<Vec<u8>>) {
-        let ((pipe, reader), lost) = (mpsc::sync_channel(0), Counter::default());
+        let (pipe, reader) = mpsc::sync_channel(0);
+        let lost = Counter::default();
         (LogWriter::start(Pipe(pipe), lost.clone()), lost, reader)
     }
 
@@ -204,7 +210,8 @@ mod tests {
             }
         }
 
-        let (disk, lost) = (Disk::default(), Counter::default());
+        let disk = Disk::default();
+        let lost = Counter::default();
         let writer = LogWriter::start(disk.clone(), lost.clone());
         log(&writer, b"incomplete\n");
         writer.flush_within(DEADLINE);
