@@ -1,7 +1,8 @@
-//! Starts background and blocking tasks, each kind behind one type.
+//! Spawns background and blocking tasks, with their types erased to keep the binary small.
 //!
-//! tokio compiles its whole task machinery anew for each type of future or closure: some 10 kB of code, twice for a future. A
-//! task that starts rarely, or blocks anyway, doesn't notice a box. Those of connections and requests don't use this.
+//! tokio instantiates its task code for each type of future or closure: about 10 kB for a closure, and twice that for a
+//! future. Boxing avoids that, and costs little for a task that starts rarely or blocks anyway. The tasks of
+//! connections and requests don't use this module.
 
 mod supervisor;
 
@@ -13,7 +14,8 @@ pub(crate) use self::supervisor::Supervisor;
 
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 
-/// [`tokio::task::spawn_blocking`]. The work begins at once, and goes on if the future is dropped.
+/// Like [`tokio::task::spawn_blocking`], but boxes the closure. The work begins at once, and continues if the future is
+/// dropped.
 pub(crate) fn spawn_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
     work: F,
 ) -> impl Future<Output = Result<T, JoinError>> + use<T, F> {

@@ -96,6 +96,7 @@ impl Supervisor {
                 if started.elapsed() >= RECOVERED_AFTER {
                     failures = 0;
                 }
+
                 error!(error = %panic, "a background task failed, restarting it");
                 *last_restart.lock() = Some((Instant::now(), panic));
                 sleep(RESTART_BACKOFF.delay(failures)).await;
@@ -111,7 +112,8 @@ impl Supervisor {
 
     /// The latest panic of a restartable task, unless that task has recovered.
     pub(crate) fn recent_restart(&self) -> Option<Panic> {
-        self.last_restart.lock().clone().filter(|(at, _)| at.elapsed() < RECOVERED_AFTER).map(|(_, panic)| panic)
+        let (restarted_at, panic) = self.last_restart.lock().clone()?;
+        if restarted_at.elapsed() < RECOVERED_AFTER { Some(panic) } else { None }
     }
 }
 
