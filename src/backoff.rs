@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A delay that doubles with each failure, between two bounds. Callers that retry in crowds add jitter.
+/// A delay that doubles with each failure, between two bounds. It has no jitter: callers add that if many of them may
+/// retry at once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) min: Duration,

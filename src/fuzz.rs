@@ -9,10 +9,10 @@ use std::time::Instant;
 
 use tempfile::TempDir;
 
-/// Inputs for each target. `REPL_FUZZ_INPUTS` overrides it.
+/// The number of inputs for each target. `REPL_FUZZ_INPUTS` overrides it.
 const INPUTS: usize = 10_000;
 
-/// Longer inputs find nothing that shorter ones don't.
+/// Inputs are truncated to this length, since longer ones find no additional bugs.
 const INPUT_BYTES_MAX: usize = 64 * 1024;
 
 /// Boundary values of lengths and counts.
@@ -47,6 +47,7 @@ impl Target {
         let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
         let inputs = variable("REPL_FUZZ_INPUTS").unwrap_or(INPUTS).div_ceil(self.iterations_divisor);
         let seed = variable("REPL_FUZZ_SEED").unwrap_or(1) as u64;
+
         let started = Instant::now();
         let mut input = Vec::new();
         for number in 0..inputs {
@@ -56,6 +57,7 @@ impl Target {
             let allocations = allocation_counter::measure(|| {
                 outcome = catch_unwind(AssertUnwindSafe(|| read(&input)));
             });
+
             let allocated = allocations.bytes_total;
             let allocated_max = self.alloc_base_bytes + self.alloc_per_input_byte * input.len() as u64;
             let shown = || format!("{}, seed {seed}, input {number}: {}", self.name, input.escape_ascii());
@@ -67,8 +69,10 @@ impl Target {
                 shown()
             );
         }
-        let (name, seconds) = (self.name, started.elapsed().as_secs_f64());
-        // `make fuzz` shows it.
+
+        let name = self.name;
+        let seconds = started.elapsed().as_secs_f64();
+        // `make fuzz` shows this line.
         println!("fuzzed {inputs} {name}, {seconds:.1} s");
     }
 
@@ -76,6 +80,7 @@ impl Target {
     fn mutate(&self, random: &mut fastrand::Rng, input: &mut Vec<u8>) {
         input.clear();
         input.extend_from_slice(random.choice(&self.corpus).expect("the corpus is not empty"));
+
         for _ in 0..random.usize(1..=4) {
             let at = random.usize(0..=input.len());
             let end = (at + random.usize(0..=16)).min(input.len());
@@ -84,11 +89,13 @@ impl Target {
                 1 => drop(input.drain(at..end)),
                 2 => drop(input.splice(at..at, (0..random.usize(1..=16)).map(|_| random.u8(..)).collect::<Vec<_>>())),
                 3 => input.extend_from_within(at..end),
+                // Replace the tail with the tail of another corpus entry.
                 4 => {
                     let other = random.choice(&self.corpus).expect("the corpus is not empty");
                     let from = random.usize(0..=other.len());
                     input.splice(at.., other.iter().copied().skip(from));
                 }
+                // Overwrite some bytes with a boundary value, in either byte order.
                 5 => {
                     let number = *random.choice(&NUMBERS).expect("the array is not empty");
                     let width = *random.choice(&[1, 2, 4, 8]).expect("the array is not empty");

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Buckets per power of two, so that quantiles are accurate to 25%.
 const SUB_BUCKETS: u32 = 4;
 
-/// From a microsecond to an hour. The last bucket also has everything longer.
+/// The buckets cover a microsecond to an hour. The last bucket also counts all longer durations.
 const BUCKETS: usize = 4 * 32;
 
 /// A histogram of durations. Clones share the counters.
@@ -35,9 +35,9 @@ impl DurationHistogram {
     pub(crate) fn record_many(&self, took: Duration, count: u64) {
         let bucket = bucket(took).min(BUCKETS - 1);
         self.0.buckets.get(bucket).expect("the index is clamped").fetch_add(count, Ordering::Relaxed);
-        self.0
-            .total_micros
-            .fetch_add(u64::try_from(took.as_micros() * u128::from(count)).unwrap_or(u64::MAX), Ordering::Relaxed);
+
+        let micros = u64::try_from(took.as_micros() * u128::from(count)).unwrap_or(u64::MAX);
+        self.0.total_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
     /// The exclusive upper bound in microseconds, and the count, of each bucket that isn't empty.
@@ -70,7 +70,8 @@ fn bucket(took: Duration) -> usize {
 
 /// The exclusive upper bound of a bucket, in microseconds.
 fn upper_bound(bucket: u32) -> u64 {
-    let (exponent, sub_bucket) = (bucket / SUB_BUCKETS, bucket % SUB_BUCKETS);
+    let exponent = bucket / SUB_BUCKETS;
+    let sub_bucket = bucket % SUB_BUCKETS;
     (u64::from(SUB_BUCKETS + sub_bucket + 1) << exponent).div_ceil(u64::from(SUB_BUCKETS))
 }
 

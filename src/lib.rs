@@ -15,7 +15,8 @@
 //!
 //! # Running a node
 //!
-//! A program gives settings as `repl` gets them: as flags, as variables, or in a file that either names.
+//! A program passes settings in the same ways as a user of `repl`: as flags, as environment variables, or in a
+//! configuration file.
 //!
 //! ```no_run
 //! use repl::config::Config;
@@ -26,8 +27,11 @@
 //! let own = [("REPL_DATA_DIR", "broker"), ("REPL_AUTO_CREATE", "true")].map(|(name, value)| (name.into(), value.into()));
 //! let config = Config::load([], own.into_iter().chain(std::env::vars_os()))?;
 //! repl::logging::init(config.log_format(), config.log_level())?;
+//!
 //! // Streams are written on the threads of a second runtime, so that they don't delay publishes.
-//! let (runtime, fan_out) = (Runtime::new()?, Runtime::new()?);
+//! let runtime = Runtime::new()?;
+//! let fan_out = Runtime::new()?;
+//!
 //! let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
 //! let stop = async {
 //!     tokio::select! {
@@ -35,8 +39,10 @@
 //!         _ = tokio::signal::ctrl_c() => {}
 //!     }
 //! };
-//! // The first hears when the node serves and stops. Notify the second to reload keys and certificates at once.
-//! let (report, reload) = (|_: ServerEvent<'_>| Ok(()), Default::default());
+//! // This callback receives the node's status, such as when it is ready and when it stops.
+//! let report = |_: ServerEvent<'_>| Ok(());
+//! // Notify this to reload keys and certificates at once.
+//! let reload = Default::default();
 //! runtime.block_on(Server::new(config)?.run(fan_out.handle().clone(), report, stop, reload))?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -30,19 +30,22 @@ impl From<reqwest::Error> for RequestError {
     }
 }
 
-/// An HTTP client that uses these proxies.
+/// Returns a builder for an HTTP client that uses the proxies from the environment.
 pub(crate) fn client() -> ClientBuilder {
     let Proxies { http, https, direct } = Proxies::from_env(|name| env::var(name).ok());
+
     // An invalid URL is ignored, so that it doesn't keep a node from starting.
     let http = http.and_then(|url| Proxy::http(url).ok());
     let https = https.and_then(|url| Proxy::https(url).ok());
     let direct = NoProxy::from_string(&direct);
     let proxies = http.into_iter().chain(https).map(|proxy| proxy.no_proxy(direct.clone()));
-    // This also turns off reqwest's own reading of the environment.
+
+    // `no_proxy` stops reqwest from reading the environment itself.
     proxies.fold(reqwest::Client::builder().no_proxy(), ClientBuilder::proxy)
 }
 
-/// An HTTP client for one URL, whose requests no proxy may get to see. Plain HTTP works on a machine without CA certificates.
+/// Returns a builder for a client whose requests to `url` no proxy may read: HTTPS may be tunnelled, but plain HTTP
+/// bypasses proxies. For plain HTTP, the machine needs no CA certificates.
 pub(crate) fn confidential_client(url: &Url) -> ClientBuilder {
     if url.scheme() == "https" { client() } else { reqwest::Client::builder().no_proxy().tls_certs_only([]) }
 }
@@ -75,6 +78,7 @@ impl Proxies {
         if direct.trim() == "*" {
             return Self::default();
         }
+
         let all = first(&["all_proxy", "ALL_PROXY"]);
         Self {
             http: first(&["http_proxy"]).or_else(|| all.clone()),

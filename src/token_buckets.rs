@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Limit on buckets in memory. A full bucket is the same as none, so full ones are dropped when there are too many.
+/// The maximum number of buckets in memory. At the limit, full buckets are dropped, since a missing bucket counts as
+/// full.
 const BUCKETS_MAX: usize = 65_536;
 
 /// A token bucket for each key.
@@ -20,18 +21,19 @@ pub(crate) struct TokenBuckets<K> {
 
 #[derive(Clone, Copy)]
 struct Bucket {
-    /// Negative for a debt.
+    /// The available tokens. A negative number is a debt that refills must repay first.
     tokens: f64,
     updated: Instant,
 }
 
 impl<K: Eq + Hash> TokenBuckets<K> {
-    /// `burst`: the tokens in a full bucket.
+    /// Creates buckets that hold `burst` tokens, and refill at `per_second`.
     pub(crate) fn new(per_second: f64, burst: f64) -> Self {
         Self { per_second, burst, buckets: Mutex::default() }
     }
 
-    /// Takes `amount` tokens, or none if there are fewer. More than `burst` takes a full bucket, and the rest becomes a debt.
+    /// Takes `amount` tokens if they are available, and returns whether it did. An amount above `burst` requires a full
+    /// bucket, and the excess becomes a debt.
     pub(crate) fn take(&self, key: K, amount: usize) -> bool {
         let amount = as_tokens(amount);
         self.update(key, |tokens| {
@@ -55,13 +57,15 @@ impl<K: Eq + Hash> TokenBuckets<K> {
     fn update<T>(&self, key: K, change: impl FnOnce(&mut f64) -> T) -> T {
         let now = Instant::now();
         let mut buckets = self.lock();
+
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| self.refilled(*bucket, now) < self.burst);
-            // So many active keys are an attack, which must not cause other clients to be refused.
+            // This many active keys suggest an attack. Reset all limits instead of refusing new clients.
             if buckets.len() >= BUCKETS_MAX / 4 * 3 {
                 buckets.clear();
             }
         }
+
         let bucket = buckets.entry(key).or_insert(Bucket { tokens: self.burst, updated: now });
         *bucket = Bucket { tokens: self.refilled(*bucket, now), updated: now };
         change(&mut bucket.tokens)
@@ -82,7 +86,7 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         Duration::try_from_secs_f64(missing.max(0.0) / self.per_second).unwrap_or_default()
     }
 
-    /// Returns a token that was taken.
+    /// Puts one token back into the key's bucket.
     pub(crate) fn give_back(&self, key: &K) {
         self.add(key, 1.0);
     }

@@ -27,7 +27,7 @@ task_local! {
 /// The request that a task is handling.
 struct Current {
     context: TraceContext,
-    /// For child spans.
+    /// The tracer that begins the request's child spans.
     tracer: Tracer,
 }
 
@@ -91,7 +91,7 @@ impl Tracer {
         kind: Kind,
         name: impl FnOnce() -> Cow<'static, str>,
     ) -> Span {
-        let recorder = self.0.as_ref().filter(|_| context.sampled);
+        let recorder = if context.sampled { self.0.as_ref() } else { None };
         let recording = recorder.map(|recorder| {
             let record = Record {
                 context,
@@ -136,7 +136,7 @@ impl Span {
     /// The context to send to other nodes. `None` if the trace is not recorded.
     #[must_use]
     pub fn context_to_propagate(&self) -> Option<TraceContext> {
-        Some(self.context).filter(|context| context.sampled)
+        if self.context.sampled { Some(self.context) } else { None }
     }
 
     /// Runs a future as part of this span.
@@ -227,7 +227,8 @@ mod tests {
     }
 
     fn tracer(ratio: f64, capacity: usize) -> (Tracer, mpsc::Receiver<Record>, Counter) {
-        let ((sender, receiver), dropped) = (mpsc::channel(capacity), Counter::default());
+        let (sender, receiver) = mpsc::channel(capacity);
+        let dropped = Counter::default();
         (Tracer::new(ratio, sender, dropped.clone()), receiver, dropped)
     }
 
@@ -243,7 +244,8 @@ mod tests {
             })
             .await;
         drop(request);
-        let (child, request) = (records.try_recv().expect("the part"), records.try_recv().expect("the request"));
+        let child = records.try_recv().expect("the part");
+        let request = records.try_recv().expect("the request");
         assert_eq!([child.context.trace, request.context.trace], [caller().trace; 2]);
         assert_eq!(child.parent, Some(request.context.span));
         assert_eq!(request.parent, Some(caller().span));
