@@ -1,7 +1,8 @@
 //! A connection to the database.
 //!
-//! Each transaction is one message of the simple query protocol. So there is no session state, which poolers don't keep, and
-//! a node that stalls leaves no transaction waiting for its next statement, with locks that the next leader needs.
+//! Each transaction is sent as one message of the simple query protocol. It therefore needs no session state, which
+//! connection poolers don't preserve. Also, a stalled node can't leave a transaction open that holds locks which the
+//! next leader needs.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,29 +15,33 @@ use super::target::{Io, Target};
 use super::{Options, OutboxError};
 use crate::task;
 
-/// For each transaction.
+/// The timeout of one transaction.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// For how long a transaction is tried again that doesn't get its locks.
+/// How long a transaction is retried if it can't acquire its locks.
 pub(super) const LOCKED_MAX: Duration = Duration::from_secs(10);
 
-/// The pause between such attempts, which doubles. Each of them is a line in the server's log.
+/// The bounds of the exponential backoff between those retries. Each failed attempt adds a line to the database's log.
 const LOCKED_PAUSE_MIN: Duration = Duration::from_millis(25);
 const LOCKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Under a stricter isolation, reading could make the application's transactions fail.
 const READ_COMMITTED: &str = "set transaction isolation level read committed;";
 
-/// Far below `deadlock_timeout`, which is 1 s by default: of two that wait for each other, the broker gives up first.
-const YIELDING: &str = "set local lock_timeout = '50ms';";
+/// The lock timeout is far below `deadlock_timeout` (1 s by default), so in a deadlock with the application, the
+/// broker's transaction is the one that fails.
+const SHORT_LOCK_TIMEOUT: &str = "set local lock_timeout = '50ms';";
 
-/// The server gives up before [`TIMEOUT`], or each attempt would leave a process behind.
+/// The statement timeout is below [`TIMEOUT`]. Otherwise, each attempt that timed out would leave a database process
+/// running.
 ///
-/// The statistics of a queue are always out of date: after a burst, the planner would sort all rows for each batch.
+/// The planner is forced to use the indexes, because a queue's statistics are always out of date. After a burst, it
+/// would otherwise sort all rows for each batch.
 const LIMITS: &str = "set local statement_timeout = '10s'; \
     set local enable_seqscan = off; set local enable_sort = off; set local jit = off;";
 
-/// Not to be used after an error, unless the server has sent that. Dropping it closes the socket.
+/// A database connection. It must not be reused after an error, unless the database itself reported that error.
+/// Dropping it closes the socket.
 pub(super) struct Connection {
     client: Client,
     io: Io,
@@ -45,7 +50,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn open(options: &Options) -> Result<Self, OutboxError> {
         let options = options.clone();
-        // It is only cancelled when the runtime stops.
+        // The task is only cancelled when the runtime stops.
         let target = task::spawn_blocking(move || Target::read(&options)).await.map_err(|_| OutboxError::Closed)??;
         let (client, io) = Box::pin(target.connect()).await?;
         Ok(Self { client, io })
@@ -53,23 +58,27 @@ impl Connection {
 
     /// Runs statements as one transaction. Returns the rows of all of them, once it has committed.
     pub(super) async fn transact(&mut self, statements: &str) -> Result<Vec<SimpleQueryRow>, OutboxError> {
-        self.run(&format!("{READ_COMMITTED} {YIELDING} {LIMITS} {statements}")).await
+        self.run(&format!("{READ_COMMITTED} {SHORT_LOCK_TIMEOUT} {LIMITS} {statements}")).await
     }
 
-    /// As [`Self::transact`], for statements whose last one has one row. Returns that.
+    /// Like [`Self::transact`], but returns only the last row. The last statement must yield exactly one row.
     pub(super) async fn row(&mut self, statements: &str) -> Result<SimpleQueryRow, OutboxError> {
         self.transact(statements).await?.pop().ok_or(OutboxError::Column)
     }
 
-    /// Whether a quick query has a row. Providers charge for each byte of the answer, and each statement adds nine: an empty
-    /// one has 36. `is_serializable`: whether that is the default isolation.
-    pub(super) async fn finds(&mut self, query: &str, is_serializable: bool) -> Result<bool, OutboxError> {
+    /// Whether a quick query returns any row. `is_serializable` says whether the default isolation level is
+    /// serializable.
+    ///
+    /// This sends as few statements as possible, because providers charge for each byte of the response. An empty
+    /// response has 36 bytes, and each further statement adds nine.
+    pub(super) async fn returns_rows(&mut self, query: &str, is_serializable: bool) -> Result<bool, OutboxError> {
         let isolation = if is_serializable { READ_COMMITTED } else { "" };
-        Ok(!self.run(&format!("{isolation} {YIELDING} {query}")).await?.is_empty())
+        Ok(!self.run(&format!("{isolation} {SHORT_LOCK_TIMEOUT} {query}")).await?.is_empty())
     }
 
     async fn run(&mut self, query: &str) -> Result<Vec<SimpleQueryRow>, OutboxError> {
-        let (began, mut pause) = (Instant::now(), LOCKED_PAUSE_MIN);
+        let began = Instant::now();
+        let mut pause = LOCKED_PAUSE_MIN;
         loop {
             match self.run_once(query).await {
                 Err(OutboxError::Locked) if began.elapsed() < LOCKED_MAX => sleep(pause).await,
@@ -85,12 +94,13 @@ impl Connection {
             closed = &mut self.io => return Err(closed.map_or_else(OutboxError::from, |()| OutboxError::Closed)),
             messages = timeout(TIMEOUT, self.client.simple_query(query)) => messages.map_err(|_| OutboxError::Timeout)??,
         };
+
         let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
         Ok(messages.into_iter().filter_map(row).collect())
     }
 }
 
-/// `None` for null.
+/// The text of a column, or `None` if it is null.
 pub(super) fn text(row: &SimpleQueryRow, index: usize) -> Option<&str> {
     row.try_get(index).ok().flatten()
 }
@@ -105,12 +115,12 @@ pub(super) fn column<T: FromStr>(row: &SimpleQueryRow, index: usize) -> Result<T
 
 impl From<tokio_postgres::Error> for OutboxError {
     fn from(error: tokio_postgres::Error) -> Self {
-        let of_schema = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_COLUMN, SqlState::INSUFFICIENT_PRIVILEGE];
-        let of_locks = [SqlState::LOCK_NOT_AVAILABLE, SqlState::T_R_DEADLOCK_DETECTED];
+        let schema_codes = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_COLUMN, SqlState::INSUFFICIENT_PRIVILEGE];
+        let lock_codes = [SqlState::LOCK_NOT_AVAILABLE, SqlState::T_R_DEADLOCK_DETECTED];
         match error.as_db_error() {
-            Some(said) if of_schema.contains(said.code()) => Self::Schema(said.message().to_owned()),
-            Some(said) if of_locks.contains(said.code()) => Self::Locked,
-            Some(said) => Self::Refused(said.message().to_owned()),
+            Some(db_error) if schema_codes.contains(db_error.code()) => Self::Schema(db_error.message().to_owned()),
+            Some(db_error) if lock_codes.contains(db_error.code()) => Self::Locked,
+            Some(db_error) => Self::Refused(db_error.message().to_owned()),
             None => Self::Connection(error),
         }
     }

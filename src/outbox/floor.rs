@@ -1,83 +1,118 @@
-//! Where reads begin while the table is full of dead rows.
+//! The *floor* is the id after which reads begin while the table is full of dead rows.
 //!
-//! A long transaction keeps deleted rows from being vacuumed, and a read from the lowest id visits them all. It can't just
-//! begin after the last row: ids are not in the order of commits. But a transaction locks the table before it draws an id, and
-//! until it ends. So a *writer*, one with that lock, has only ids above those that were read before it appeared.
+//! A long transaction keeps deleted rows from being vacuumed, and a read from the lowest id visits them all. A read
+//! can't simply begin after the last row that was read, because a row with a lower id may be committed later.
+//!
+//! However, a transaction locks the table before it allocates an id, and holds the lock until it ends. A transaction
+//! that holds this lock is a *writer*. All ids of a writer are higher than those that were read before it took the
+//! lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Below all ids.
+/// The floor at which a read skips no row.
 pub(super) const BOTTOM: i64 = i64::MIN;
 
 /// How often the writers are listed. Listing locks isn't free, and a read visits the dead rows of about two such intervals.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The floor passes a writer that is older. From then on, each read is followed by a look whether that one has ended.
+/// How long a writer holds the floor back. Once the floor has passed a writer, each read that finds rows must be
+/// followed by a check whether that writer has ended.
 const WRITER_AGE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Floor {
     /// Reads begin after this id.
     after: i64,
-    /// It may rise to here with the next read.
-    next: i64,
-    /// The highest id that was read, and that at the last listing.
+    /// The id up to which the next read may raise the floor.
+    rise_limit: i64,
+    /// The highest id that has been read.
     highest: i64,
+    /// The value of `highest` when the writers were last listed.
     highest_at_listing: i64,
     listed_at: Option<Instant>,
-    /// Each with the id after which its rows come, and when it appeared.
-    writers: BTreeMap<Writer, (i64, Instant)>,
+    writers: BTreeMap<Writer, TrackedWriter>,
 }
 
+/// An open transaction that may have inserted rows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Writer {
     pub(super) name: String,
-    /// For a two-phase commit. It may have had another name before.
+    /// Whether the transaction is prepared for a two-phase commit. If so, it may have been listed under another name
+    /// before.
     pub(super) is_prepared: bool,
+}
+
+#[derive(Debug)]
+struct TrackedWriter {
+    /// All rows of the writer have higher ids than this.
+    ids_after: i64,
+    first_seen: Instant,
 }
 
 impl Floor {
     pub(super) fn new() -> Self {
-        let writers = BTreeMap::new();
-        Self { after: BOTTOM, next: BOTTOM, highest: BOTTOM, highest_at_listing: BOTTOM, listed_at: None, writers }
+        Self {
+            after: BOTTOM,
+            rise_limit: BOTTOM,
+            highest: BOTTOM,
+            highest_at_listing: BOTTOM,
+            listed_at: None,
+            writers: BTreeMap::new(),
+        }
     }
 
     pub(super) fn after(&self) -> i64 {
         self.after
     }
 
-    /// Takes note of a read from the floor, and of the first and last id that it has found. Returns whether the writers must be
-    /// [listed](Self::list) before these rows are used.
-    pub(super) fn read(&mut self, ids: Option<(i64, i64)>, now: Instant) -> bool {
+    /// Records a read that began at the floor. `ids` are the first and the last id that it found.
+    ///
+    /// Returns whether the caller must call [`Self::record_writers`] before it uses the rows.
+    pub(super) fn record_read(&mut self, ids: Option<(i64, i64)>, now: Instant) -> bool {
+        // The floor stays below the rows that were just read, since they may have to be read again.
         let before_first = ids.map_or(i64::MAX, |(first, _)| first.saturating_sub(1));
-        self.after = self.after.max(self.next.min(before_first));
+        self.after = self.after.max(self.rise_limit.min(before_first));
         self.highest = self.highest.max(ids.map_or(BOTTOM, |(_, last)| last));
-        let has_passed_one = self.writers.values().any(|(after, _)| *after < self.after);
-        let is_due = self.listed_at.is_none_or(|at| now >= at + LIST_INTERVAL);
-        has_passed_one && ids.is_some() || is_due && (has_passed_one || self.after < self.highest)
-    }
 
-    /// Takes note of the writers. Returns whether the last read counts: if not, it may have missed rows below the floor.
-    pub(super) fn list(&mut self, open: BTreeSet<Writer>, now: Instant) -> bool {
-        let ended = self.writers.extract_if(.., |writer, _| !open.contains(writer));
-        let lowest_ended = ended.map(|(_, (after, _))| after).min().unwrap_or(i64::MAX);
-        for writer in open {
-            let after = if writer.is_prepared { BOTTOM } else { self.highest_at_listing };
-            self.writers.entry(writer).or_insert((after, now));
+        // If a writer below the floor has committed, these rows must not overtake its rows.
+        let has_passed_writer = self.writers.values().any(|writer| writer.ids_after < self.after);
+        if has_passed_writer && ids.is_some() {
+            return true;
         }
-        let young = self.writers.values().filter(|(_, appeared)| now < *appeared + WRITER_AGE_MAX);
-        self.next = young.map(|(after, _)| *after).fold(self.highest, i64::min);
-        (self.highest_at_listing, self.listed_at) = (self.highest, Some(now));
-        let counts = lowest_ended >= self.after;
-        self.after = self.after.min(lowest_ended);
-        counts
+
+        let is_listing_due = self.listed_at.is_none_or(|at| now >= at + LIST_INTERVAL);
+        let could_rise = self.after < self.highest;
+        is_listing_due && (has_passed_writer || could_rise)
     }
 
-    /// Takes note of the lowest id that waits in the whole table. One below the floor was reset, or ids have begun anew.
-    pub(super) fn found(&mut self, lowest: i64) {
+    /// Records the writers that are open now, and lowers the floor below those that have ended.
+    ///
+    /// Returns whether the last read is valid. If not, it may have missed rows below the floor, and must be repeated.
+    pub(super) fn record_writers(&mut self, open: BTreeSet<Writer>, now: Instant) -> bool {
+        let ended = self.writers.extract_if(.., |writer, _| !open.contains(writer));
+        let lowest_ended = ended.map(|(_, writer)| writer.ids_after).min().unwrap_or(i64::MAX);
+
+        for writer in open {
+            let ids_after = if writer.is_prepared { BOTTOM } else { self.highest_at_listing };
+            self.writers.entry(writer).or_insert(TrackedWriter { ids_after, first_seen: now });
+        }
+
+        let young = self.writers.values().filter(|writer| now < writer.first_seen + WRITER_AGE_MAX);
+        self.rise_limit = young.map(|writer| writer.ids_after).fold(self.highest, i64::min);
+        self.highest_at_listing = self.highest;
+        self.listed_at = Some(now);
+
+        let is_read_valid = lowest_ended >= self.after;
+        self.after = self.after.min(lowest_ended);
+        is_read_valid
+    }
+
+    /// Resets the floor if it hides `lowest`, the id of the first waiting row in the whole table. This happens when a
+    /// refused row is reset for another attempt, or when the id sequence restarts.
+    pub(super) fn reset_if_hiding(&mut self, lowest: i64) {
         if lowest <= self.after {
             *self = Self::new();
         }
@@ -124,16 +159,19 @@ mod tests {
         fn a_read_that_counts_has_the_rows_that_one_from_the_bottom_has(
             steps in prop::collection::vec((actions(), actions(), 0..900_u64, 1..4_usize), 0..80),
         ) {
-            let (mut database, mut floor, mut now) = (Database::default(), Floor::new(), Instant::now());
+            let mut database = Database::default();
+            let mut floor = Floor::new();
+            let mut now = Instant::now();
             for (before, between, pause_ms, limit) in steps {
                 now += Duration::from_millis(pause_ms);
                 database.act(before);
                 let expected: Vec<_> = database.rows.iter().copied().take(limit).collect();
                 let read: Vec<_> = database.rows.range(floor.after() + 1..).copied().take(limit).collect();
                 database.act(between);
+
                 let ids = read.first().copied().zip(read.last().copied());
-                let counts = !floor.read(ids, now) || floor.list(database.writers(), now);
-                if counts && !read.is_empty() {
+                let is_valid = !floor.record_read(ids, now) || floor.record_writers(database.writers(), now);
+                if is_valid && !read.is_empty() {
                     prop_assert_eq!(&read, &expected);
                     database.rows.retain(|id| !read.contains(id));
                 }
@@ -143,16 +181,18 @@ mod tests {
 
     #[test]
     fn the_floor_follows_the_rows_past_a_long_writer_and_returns_for_it() {
-        let (mut floor, mut now) = (Floor::new(), Instant::now());
+        let mut floor = Floor::new();
+        let mut now = Instant::now();
         let long = BTreeSet::from([Writer { name: "long".to_owned(), is_prepared: false }]);
         for id in 1..=20 {
             now += LIST_INTERVAL;
-            assert!(floor.read(Some((id, id)), now));
-            assert!(floor.list(if id > 5 { long.clone() } else { BTreeSet::new() }, now));
+            assert!(floor.record_read(Some((id, id)), now));
+            assert!(floor.record_writers(if id > 5 { long.clone() } else { BTreeSet::new() }, now));
         }
         assert_eq!(floor.after(), 19);
-        assert!(floor.read(None, now + LIST_INTERVAL));
-        assert!(!floor.list(BTreeSet::new(), now));
+
+        assert!(floor.record_read(None, now + LIST_INTERVAL));
+        assert!(!floor.record_writers(BTreeSet::new(), now));
         assert_eq!(floor.after(), 5);
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! All later rows wait behind it, to keep their order. There are two reasons to wait, each with its own time budget:
 //!
-//! 1. **The message is not acknowledged.** While its topic keeps it, any leader can deliver it. This doesn't apply while
-//!    requests fail, or to a topic that keeps less than one request, which would slow all rows down to a few per request.
-//! 2. **The message is not read.** The webhook reads far ahead of its receiver, so this takes a moment unless its queue is full.
-//!    What only that read-ahead has is lost at an unplanned leader change.
+//! 1. **The message is not acknowledged.** As long as its topic retains the message, any leader can deliver it. Rows
+//!    don't wait for this reason while webhook requests fail. Nor do they wait for a topic that retains too few
+//!    messages to fill a request, since that would slow the outbox down to a few rows per request.
+//! 2. **The message is not read.** The webhook reads far ahead of its receiver, so this wait is short unless its queue
+//!    is full. A message that remains only in that queue is lost in an unplanned leader change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,33 +21,36 @@ use crate::node::{BufferedOutboxRows, Node};
 use crate::state::BatchItem;
 use crate::webhook::{Reading, keeps_a_request};
 
-/// The budget for each [`Wait`]. It is for all rows together, from one time that the outbox has caught up to the next.
+/// The time budget for each kind of [`Wait`]. All rows share it, and it is renewed when the outbox catches up.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// A wait is reported as a finding after this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(5);
 
-/// The relay gets its turn this often while rows wait.
+/// The longest single wait, after which control returns to the relay's loop.
 const WAIT_STEP: Duration = Duration::from_millis(250);
 
-/// The broker is sure to keep events of this size until a stream has read them: half of what it keeps for a topic.
+/// How many bytes of live events the broker is sure to buffer until a stream has read them. This is half of a topic's
+/// buffer.
 const LIVE_BYTES_MAX: usize = 128 * 1024;
 
-/// What an event has besides its topic and its message, at most.
+/// An upper bound on the size of an event without its topic name and its message.
 const ENVELOPE_BYTES: usize = 256;
 
 #[derive(Debug)]
-pub(super) struct Hold {
+pub(super) struct WebhookBackpressure {
     /// The topics of the webhook.
     topics: Selection,
     reading: watch::Receiver<Reading>,
     /// Only waiting for the webhook counts against the budgets: an outage of the database doesn't.
     waited_for_acknowledgement: Duration,
     waited_for_read: Duration,
-    /// The topics of the last lines, if those may have evicted unacknowledged messages.
+    /// The topics in which the last admitted items may have evicted unacknowledged messages.
     evicting_topics: BTreeSet<TopicName>,
-    /// The topics of the last lines, if only the broker may have some of those.
+    /// The topics of the last admitted items, if some of those items may remain only in the broker's live buffer.
     live_topics: BTreeSet<TopicName>,
-    /// Messages up to here may be in the broker alone, where any new one could displace them.
+    /// Messages up to this position may remain only in the broker's live buffer, where any new message could displace
+    /// them.
     live_up_to: Position,
 }
 
@@ -57,7 +61,7 @@ pub(super) enum Wait {
     Read,
 }
 
-impl Hold {
+impl WebhookBackpressure {
     pub(super) fn new(topics: Selection, reading: watch::Receiver<Reading>) -> Self {
         Self {
             topics,
@@ -70,38 +74,43 @@ impl Hold {
         }
     }
 
-    /// Removes the lines that may not be fed now. If even the first one has to wait, returns its topic and the reason.
+    /// Truncates `items` to those that may be published now. If even the first item has to wait, returns its topic and
+    /// the reason.
     ///
     /// # Errors
     /// The webhook's cursor can't be saved.
     pub(super) async fn admit(
         &mut self,
         node: &Node,
-        lines: &mut Vec<BatchItem>,
+        items: &mut Vec<BatchItem>,
         deadline: Instant,
     ) -> Result<Option<(TopicName, Wait)>, WriteError> {
         let reading = *self.reading.borrow_and_update();
-        let Some(first) = lines.first().map(|line| line.topic.clone()) else { return Ok(None) };
-        lines.truncate(self.lines_within_acknowledged(node, lines, reading, deadline).await?);
-        if lines.is_empty() {
+        let Some(first) = items.first().map(|item| item.topic.clone()) else { return Ok(None) };
+
+        items.truncate(self.items_within_acknowledged(node, items, reading, deadline).await?);
+        if items.is_empty() {
             return Ok(Some((first, Wait::Acknowledgement)));
         }
-        lines.truncate(self.lines_within_read(node, lines, reading));
-        let harmless = node.items_before_eviction(lines, &self.topics, node.webhook_position(), |_, _| true);
-        let evicting = lines.iter().skip(harmless).filter(|line| self.topics.contains(&line.topic));
-        self.evicting_topics = evicting.map(|line| line.topic.clone()).collect();
-        Ok(lines.is_empty().then_some((first, Wait::Read)))
+
+        items.truncate(self.items_within_read(node, items, reading));
+        let harmless = node.items_before_eviction(items, &self.topics, node.webhook_position(), |_, _| true);
+        let evicting = items.iter().skip(harmless).filter(|item| self.topics.contains(&item.topic));
+        self.evicting_topics = evicting.map(|item| item.topic.clone()).collect();
+        Ok(if items.is_empty() { Some((first, Wait::Read)) } else { None })
     }
 
-    /// Notes what only the read-ahead has, after the admitted lines were fed.
-    pub(super) fn record_fed(&mut self, node: &Node, read_ahead: &mut BufferedOutboxRows) {
+    /// Records the position up to which messages may remain only in the webhook's queue. Call this after publishing the
+    /// admitted items.
+    pub(super) fn record_published(&mut self, node: &Node, read_ahead: &mut BufferedOutboxRows) {
         read_ahead.last = read_ahead.last.max(take_last_position(node, &mut self.evicting_topics));
     }
 
-    /// Waits until the webhook has made progress since the last [admission](Self::admit), or for a step.
+    /// Waits until the webhook has made progress since the last [admission](Self::admit), for at most [`WAIT_STEP`].
     pub(super) async fn wait(&mut self, reason: Wait) {
         let began = Instant::now();
         let _ = timeout(WAIT_STEP, self.reading.changed()).await;
+
         let (waited, consequence) = match reason {
             Wait::Acknowledgement => (&mut self.waited_for_acknowledgement, "would miss messages if this node failed"),
             Wait::Read => (&mut self.waited_for_read, "will miss messages"),
@@ -112,59 +121,69 @@ impl Hold {
         }
     }
 
-    /// For how long rows have waited for this reason, if that is worth a finding.
+    /// How long rows have waited for this reason. `None` if that is too short to report, or the budget is spent.
     pub(super) fn long_wait(&self, reason: Wait) -> Option<Duration> {
-        Some(self.waited(reason)).filter(|waited| (REPORTED_AFTER..WAIT_MAX).contains(waited))
+        let waited = self.waited(reason);
+        if (REPORTED_AFTER..WAIT_MAX).contains(&waited) { Some(waited) } else { None }
     }
 
-    /// The outbox has published all rows. A receiver that has used up a budget gets it again only once it has recovered.
-    pub(super) fn caught_up(&mut self) {
+    /// Renews the budgets once the outbox has published all rows. An exhausted budget is renewed only if the receiver
+    /// has recovered.
+    pub(super) fn renew_budgets(&mut self) {
         let Reading { has_backlog, is_overloaded, .. } = *self.reading.borrow();
-        if !(self.is_spent(Wait::Acknowledgement) && has_backlog) {
+        if !(self.is_budget_spent(Wait::Acknowledgement) && has_backlog) {
             self.waited_for_acknowledgement = Duration::ZERO;
         }
-        if !(self.is_spent(Wait::Read) && is_overloaded) {
+        if !(self.is_budget_spent(Wait::Read) && is_overloaded) {
             self.waited_for_read = Duration::ZERO;
         }
     }
 
-    /// How many of the first lines need not wait for an acknowledgement.
-    async fn lines_within_acknowledged(
+    /// Counts the leading items that need not wait for an acknowledgement.
+    async fn items_within_acknowledged(
         &self,
         node: &Node,
-        lines: &[BatchItem],
+        items: &[BatchItem],
         reading: Reading,
         deadline: Instant,
     ) -> Result<usize, WriteError> {
-        if self.is_spent(Wait::Acknowledgement) || node.webhook().status().failure.is_some() {
-            return Ok(lines.len());
+        if self.is_budget_spent(Wait::Acknowledgement) || node.webhook().status().failure.is_some() {
+            return Ok(items.len());
         }
+
         // The next leader starts at the saved cursor, and would report what was evicted after that as a gap.
-        let count = || node.items_before_eviction(lines, &self.topics, node.webhook_position(), keeps_a_request);
-        match (count(), reading.acknowledged) {
-            (admitted, Some(cursor)) if admitted < lines.len() => {
-                node.save_webhook_cursor(cursor, deadline).await.map(|()| count())
-            }
-            (admitted, _) => Ok(admitted),
+        let count_admissible =
+            || node.items_before_eviction(items, &self.topics, node.webhook_position(), keeps_a_request);
+        let admissible = count_admissible();
+        if admissible < items.len()
+            && let Some(cursor) = reading.acknowledged
+        {
+            node.save_webhook_cursor(cursor, deadline).await?;
+            return Ok(count_admissible());
         }
+        Ok(admissible)
     }
 
-    /// How many of the first lines need not wait for the webhook to read.
-    fn lines_within_read(&mut self, node: &Node, lines: &[BatchItem], reading: Reading) -> usize {
+    /// Counts the leading items that need not wait for the webhook to read earlier messages.
+    fn items_within_read(&mut self, node: &Node, items: &[BatchItem], reading: Reading) -> usize {
         self.live_up_to = self.live_up_to.max(take_last_position(node, &mut self.live_topics));
-        if self.is_spent(Wait::Read) {
-            return lines.len();
+        if self.is_budget_spent(Wait::Read) {
+            return items.len();
         }
         if reading.position < self.live_up_to {
-            return lines.iter().take_while(|line| !self.topics.contains(&line.topic)).count();
+            return items.iter().take_while(|item| !self.topics.contains(&item.topic)).count();
         }
-        let harmless = node.items_before_eviction(lines, &self.topics, reading.position, |_, _| true);
-        if harmless == lines.len() || !reading.is_caught_up {
+
+        let harmless = node.items_before_eviction(items, &self.topics, reading.position, |_, _| true);
+        if harmless == items.len() || !reading.is_caught_up {
             return harmless;
         }
-        // The webhook gets these as they are published, also those that evict each other.
-        let (mut live, mut bytes) = (0, 0);
-        for BatchItem { topic, message, .. } in lines {
+
+        // The webhook has caught up, so it receives as many items as fit in the live buffer, even if they evict each
+        // other.
+        let mut live = 0;
+        let mut bytes = 0;
+        for BatchItem { topic, message, .. } in items {
             if self.topics.contains(topic) {
                 if bytes >= LIVE_BYTES_MAX {
                     break;
@@ -184,7 +203,7 @@ impl Hold {
         }
     }
 
-    fn is_spent(&self, reason: Wait) -> bool {
+    fn is_budget_spent(&self, reason: Wait) -> bool {
         self.waited(reason) >= WAIT_MAX
     }
 }
@@ -197,24 +216,27 @@ fn take_last_position(node: &Node, topics: &mut BTreeSet<TopicName>) -> Position
 #[tokio::test(start_paused = true)]
 async fn rows_wait_for_a_limited_time_for_each_reason_and_again_once_the_receiver_has_recovered() {
     let (webhook, reading) = watch::channel(Reading { is_overloaded: true, has_backlog: true, ..Reading::default() });
-    let mut hold = Hold::new(Selection::default(), reading);
+    let mut backpressure = WebhookBackpressure::new(Selection::default(), reading);
     let reasons = [Wait::Acknowledgement, Wait::Read];
     for reason in reasons {
         let mut reported = BTreeSet::new();
-        while !hold.is_spent(reason) {
-            hold.wait(reason).await;
-            reported.extend(hold.long_wait(reason).map(|waited| waited.as_secs()));
-            // An outage of the database.
+        while !backpressure.is_budget_spent(reason) {
+            backpressure.wait(reason).await;
+            reported.extend(backpressure.long_wait(reason).map(|waited| waited.as_secs()));
+            // Time that passes outside `wait`, as in a database outage, must not count.
             tokio::time::advance(Duration::from_secs(60)).await;
         }
         assert_eq!(reported, (5..30).collect());
     }
-    hold.caught_up();
-    assert_eq!(reasons.map(|reason| hold.is_spent(reason)), [true, true]);
+
+    backpressure.renew_budgets();
+    assert_eq!(reasons.map(|reason| backpressure.is_budget_spent(reason)), [true, true]);
+
     webhook.send_modify(|reading| reading.is_overloaded = false);
-    hold.caught_up();
-    assert_eq!(reasons.map(|reason| hold.is_spent(reason)), [true, false]);
+    backpressure.renew_budgets();
+    assert_eq!(reasons.map(|reason| backpressure.is_budget_spent(reason)), [true, false]);
+
     webhook.send_replace(Reading::default());
-    hold.caught_up();
-    assert_eq!(reasons.map(|reason| hold.waited(reason)), [Duration::ZERO; 2]);
+    backpressure.renew_budgets();
+    assert_eq!(reasons.map(|reason| backpressure.waited(reason)), [Duration::ZERO; 2]);
 }

@@ -1,29 +1,33 @@
 //! The outbox: publishes the rows that an application inserts into a table of its PostgreSQL database.
 //!
-//! The leader repeats three steps. It *settles* the last batch in the table: it deletes the rows that were stored, and marks
-//! those that were refused. It reads the next rows, by id. And it [publishes](Node::publish_outbox_rows) them: one entry stores their messages,
-//! and makes them the last batch. The other nodes don't connect to the database.
+//! The leader repeats three steps. The other nodes don't connect to the database.
+//!
+//! 1. It *settles* the last batch in the table: it deletes the rows whose messages were stored, and marks the refused
+//! rows.
+//! 2. It reads the next rows, in the order of their ids.
+//! 3. It [publishes](Node::publish_outbox_rows) them. One log entry stores their messages, and records the rows as the
+//! last batch.
 //!
 //! Invariants:
-//! - A row whose message is stored is either in the last batch, or deleted for good. So no row is read twice, however long
-//!   either side was down.
-//! - A feed names the batch that was settled before its rows were read, and does nothing after another one. So an old leader
-//!   and a retry are harmless.
-//! - No position in the table is stored: ids are not in the order of commits.
+//! - A row whose message is stored is either in the last batch, or permanently deleted. No row is therefore published
+//!   twice, however long the broker or the database was down.
+//! - A publish names the batch that was settled before its rows were read, and has no effect if there is a newer batch.
+//!   This makes retries and former leaders harmless.
+//! - No read position is stored, because transactions don't commit in the order of their rows' ids.
 //! - An empty read counts as caught up only if it could have seen a row.
-//! - A row that can't be published delays no other, but the `end` of its topic is refused too.
+//! - A row that can't be published delays no other row. However, a row that would end the same topic is refused too.
 //! - No transaction of the application waits long or fails because of the broker.
 //! - Nothing here affects readiness, and no error quotes the URL.
 //!
 //! | file | content |
 //! |---|---|
 //! | `relay` | the leader's loop |
-//! | `hold` | when rows wait for the webhook |
+//! | `hold` | backpressure from the webhook |
 //! | `reader`, `floor` | finding the next rows with little work |
 //! | `schema`, `table` | the tables, and the statements |
 //! | `owner` | which cluster reads the table |
-//! | `row` | from a row to a message, or to the reason why not |
-//! | `refusals` | what `repl user` learns of refused rows |
+//! | `row` | converting a row to a message, or refusing it |
+//! | `refusals` | recording refused rows for `repl user` |
 //! | `connection` | a connection, with timeouts |
 //! | `target` | the URL, and when to use TLS |
 
@@ -58,35 +62,36 @@ use crate::webhook::Reading;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    /// Read for each connection, as the certificates are. When it changes, the leader connects again.
+    /// The source of the database's URL. Like the certificates, it is read again for each connection. The leader
+    /// reconnects when the URL changes.
     pub(crate) url: Input,
     pub(crate) ca: Option<Input>,
     pub(crate) table: TableName,
     pub(crate) poll: Duration,
     /// The topics that rows may name.
     pub(crate) publish: Vec<Pattern>,
-    /// The topics of the webhook. None without one.
+    /// The topics that the webhook delivers. Empty if there is no webhook.
     pub(crate) webhook: Selection,
     pub(crate) message_bytes_max: u64,
     pub(crate) write_timeout: Duration,
 }
 
 impl Options {
-    /// Checks the files, without opening a connection. Does blocking I/O.
+    /// Checks the URL and the certificates, without opening a connection. Does blocking I/O.
     ///
     /// # Errors
-    /// One of them can't be used.
+    /// The URL or a certificate can't be read, or is invalid.
     pub(crate) fn check(&self) -> Result<(), TargetError> {
         Target::read(self).map(drop)
     }
 }
 
-/// Why rows are not published. They wait meanwhile.
+/// Why rows can't be published at the moment. They stay in the table until the problem is resolved.
 #[derive(Debug, Error)]
 pub(crate) enum OutboxError {
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The server's message, without the details, which may quote rows.
+    /// The database's error message. Its details are omitted, because they may quote rows.
     #[error("the database says: {0}")]
     Refused(String),
     #[error("the database says: {0}; `repl outbox schema` prints the tables and the grants")]
@@ -134,45 +139,45 @@ pub(crate) enum OutboxError {
     Write(#[from] WriteError),
 }
 
-/// What the outbox of this node has done, and how it is doing.
+/// The counters and the health of this node's outbox.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
-    /// Rows that it has deleted, because their messages are stored.
+    /// The number of rows that this node has deleted after their messages were stored.
     pub(crate) published: u64,
-    /// Rows that it has marked.
+    /// The number of rows that this node has marked as refused.
     pub(crate) refused: u64,
     pub(crate) errors: u64,
     /// `None` unless this node is the leader.
-    pub(crate) leading: Option<Leading>,
+    pub(crate) leading: Option<LeaderStatus>,
 }
 
 /// The part of the [`Status`] that only the leader knows.
 #[derive(Clone, Debug)]
-pub(crate) struct Leading {
-    /// When it last read the table to its end, or became the leader.
+pub(crate) struct LeaderStatus {
+    /// When this node last read the table to its end, or else when it became the leader.
     pub(crate) caught_up: Instant,
     /// The error of the last attempt, with its causes, or why rows may be hidden.
     pub(crate) failure: Option<String>,
     pub(crate) refused_rows: Option<RefusedRows>,
-    pub(crate) held: Option<Held>,
+    pub(crate) held: Option<WebhookWait>,
 }
 
-/// Rows have waited long for the webhook.
+/// A wait for the webhook that has lasted long enough to be reported.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
-    /// Of the first.
+pub(crate) struct WebhookWait {
+    /// The topic of the first waiting row.
     pub(crate) topic: TopicName,
     pub(crate) waited: Duration,
-    /// When one last waited.
+    /// The last time that a row had to wait.
     pub(crate) at: Instant,
 }
 
 /// The refused rows in the table.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusedRows {
-    /// At least one. Counting stops at a limit.
+    /// The number of refused rows, which is at least one. Counting stops at a limit.
     pub(crate) count: u64,
-    /// The id and the reason of the newest.
+    /// The id of the newest refused row, and why it was refused.
     pub(crate) newest: String,
 }
 
@@ -194,7 +199,7 @@ impl Outbox {
         change(&mut self.lock());
     }
 
-    fn update_leading(&self, change: impl FnOnce(&mut Leading)) {
+    fn update_leading(&self, change: impl FnOnce(&mut LeaderStatus)) {
         if let Some(leading) = &mut self.lock().leading {
             change(leading);
         }

@@ -1,7 +1,8 @@
-//! Which cluster reads the outbox. Two would each get a part of the rows.
+//! Ensures that only one cluster reads the outbox. If two did, each would get only some of the rows.
 //!
-//! The first cluster enters itself, and stays. Only among temporary clusters does the table change hands: it belongs to the newest
-//! one that is connected. So a test borrows it from `repl dev`, and two that run never take turns.
+//! The first cluster registers itself as the owner, and remains the owner. Ownership changes automatically only among
+//! temporary clusters, where the newest connected one owns the table. A test thus borrows the table from `repl dev`,
+//! and two running clusters never alternate.
 
 use tracing::info;
 use uuid::Uuid;
@@ -10,17 +11,19 @@ use super::OutboxError;
 use super::connection::{Connection, column, is_true};
 use crate::domain::TemporaryCluster;
 
-/// Makes sure that `table`, which is SQL, names this cluster.
+/// Makes sure that the owner table names this cluster. `table` is its quoted SQL name.
 ///
 /// # Errors
-/// Also if it names another one, which keeps it.
+/// A statement fails, or another cluster keeps the ownership.
 pub(super) async fn claim(connection: &mut Connection, table: &str, own: Uuid) -> Result<(), OutboxError> {
     let temporary = TemporaryCluster::of(own);
     if let Some(own) = temporary {
-        // Tells others that it is connected. If a pooler keeps the lock for longer, only older clusters wait.
+        // The lock shows other clusters that this one is connected. If a pooler holds it for longer, only older
+        // clusters wait.
         connection.transact(&format!("select pg_advisory_lock_shared({})", lock_key(own))).await?;
     }
-    let owner = enter(connection, table, own).await?;
+
+    let owner = register(connection, table, own).await?;
     match (temporary, TemporaryCluster::of(owner)) {
         _ if owner == own => Ok(()),
         (Some(own), Some(owner)) => take_over(connection, table, own, owner).await,
@@ -29,14 +32,15 @@ pub(super) async fn claim(connection: &mut Connection, table: &str, own: Uuid) -
     }
 }
 
-/// Enters this cluster unless there is an owner. Returns the owner.
-async fn enter(connection: &mut Connection, table: &str, own: Uuid) -> Result<Uuid, OutboxError> {
+/// Registers this cluster as the owner, unless there already is one. Returns the owner.
+async fn register(connection: &mut Connection, table: &str, own: Uuid) -> Result<Uuid, OutboxError> {
     let hidden = || OutboxError::Hidden { table: table.to_owned() };
     let statements =
         format!("insert into {table} (cluster) values ('{own}') on conflict do nothing; select cluster from {table}");
+
     match connection.transact(&statements).await {
         Ok(rows) => column(rows.last().ok_or_else(hidden)?, 0),
-        // A missing grant and a missing policy have the same code.
+        // PostgreSQL reports a missing grant and a missing row-level security policy with the same error code.
         Err(error @ OutboxError::Schema(_)) => {
             let lacks_policy = format!(
                 "select row_security_active('{table}')
@@ -49,14 +53,18 @@ async fn enter(connection: &mut Connection, table: &str, own: Uuid) -> Result<Uu
     }
 }
 
+/// Takes the table over if this cluster is newer than the owner, or if the owner is no longer connected.
 async fn take_over(
     connection: &mut Connection,
     table: &str,
     own: TemporaryCluster,
     owner: TemporaryCluster,
 ) -> Result<(), OutboxError> {
-    let (is_newer, owner_lock) = (own.created_at() > owner.created_at(), lock_key(owner));
-    let (own, owner) = (own.id(), owner.id());
+    let is_newer = own.created_at() > owner.created_at();
+    let owner_lock = lock_key(owner);
+    let own = own.id();
+    let owner = owner.id();
+
     let statement = format!(
         "update {table} set cluster = '{own}'
         where cluster = '{owner}' and ({is_newer} or pg_try_advisory_xact_lock({owner_lock})) returning 1"
@@ -64,11 +72,12 @@ async fn take_over(
     if connection.transact(&statement).await?.is_empty() {
         return Err(OutboxError::Borrowed { owner });
     }
+
     info!(cluster = %owner, "took the outbox over from another temporary cluster");
     Ok(())
 }
 
-/// Random, so that it is no key of the application.
+/// The key of a cluster's advisory lock. It is random, so it won't collide with the application's advisory locks.
 fn lock_key(cluster: TemporaryCluster) -> i64 {
     cluster.id().as_u64_pair().0.cast_signed()
 }

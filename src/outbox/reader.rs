@@ -1,4 +1,4 @@
-//! Finds the next rows with little work and few bytes, and checks that it could have seen them.
+//! Reads the next rows with little database work and traffic, and checks that no rows are hidden from the broker.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use super::floor::{BOTTOM, Floor};
 use super::table::{Access, Table, Waiting};
 use super::{OutboxError, RefusedRows};
 
-/// How often the access to the table is checked, and at most how often the table is scanned from the bottom.
+/// The interval between checks of the access to the table, and the minimum interval between periodic scans of it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// So that the finding follows soon.
+/// The next check happens this soon after a row is refused, so that the refusal is reported promptly.
 const CHECK_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
 /// If a scan takes longer, reads begin at a [`Floor`].
 const SLOW_SCAN: Duration = Duration::from_millis(5);
 
-/// The time from one scan to the next, and from one poll to the next, is at least so many times what it has cost. Together they
-/// keep the database at work for less than a fifth of the time.
+/// The interval between two scans, or between two polls, is at least this multiple of the query's duration. Together,
+/// scans and polls keep the database busy for less than a fifth of the time.
 const SCAN_PAUSE_FACTOR: u32 = 40;
 const POLL_PAUSE_FACTOR: u32 = 6;
 
@@ -28,22 +28,22 @@ pub(super) struct Reader {
     next_check: Instant,
     next_scan: Instant,
     scan_cost: Duration,
-    /// As the last scan has found them, and those that this node has marked since.
+    /// The number of refused rows at the last scan, plus the rows that this node has marked since.
     refused_count: u64,
     floor: Option<Floor>,
-    /// Whether the last read found nothing, so that the next one is first only a question.
+    /// Whether the last read found nothing. The next read then begins with a cheaper query for whether any row exists.
     is_idle: bool,
 }
 
 impl Reader {
     pub(super) fn new(table: Table) -> Self {
-        let (now, access, scan_cost) = (Instant::now(), Access::default(), Duration::ZERO);
+        let now = Instant::now();
         Self {
             table,
-            access,
+            access: Access::default(),
             next_check: now,
             next_scan: now,
-            scan_cost,
+            scan_cost: Duration::ZERO,
             refused_count: 0,
             floor: None,
             is_idle: false,
@@ -62,9 +62,10 @@ impl Reader {
         self.table.refused_rows().await
     }
 
-    /// Why an empty read doesn't show that no row waits.
-    pub(super) fn doubt(&self) -> Option<OutboxError> {
-        self.access.hides_rows.then(|| self.table.hidden())
+    /// The error to report if row-level security may hide rows. An empty read then doesn't prove that no row is
+    /// waiting.
+    pub(super) fn visibility_error(&self) -> Option<OutboxError> {
+        if self.access.hides_rows { Some(self.table.hidden_rows_error()) } else { None }
     }
 
     pub(super) fn count_marked(&mut self, rows: u64) {
@@ -74,12 +75,13 @@ impl Reader {
         }
     }
 
-    /// The first rows that wait, at most `rows_max`.
+    /// Reads up to `rows_max` waiting rows, in the order of their ids.
     pub(super) async fn read(&mut self, rows_max: usize) -> Result<Waiting, OutboxError> {
         loop {
             if Instant::now() >= self.next_scan {
                 self.scan().await?;
             }
+
             let after = self.floor.as_ref().map_or(BOTTOM, Floor::after);
             let waiting = if self.is_idle && !self.table.has_rows(after, self.access).await? {
                 Waiting::none(if after == BOTTOM { self.scan_cost } else { Duration::ZERO })
@@ -87,11 +89,18 @@ impl Reader {
                 self.table.read(after, rows_max).await?
             };
             self.is_idle = waiting.is_empty();
+
             let Some(floor) = &mut self.floor else { return Ok(waiting) };
-            if floor.read(waiting.ids()?, Instant::now()) && !floor.list(self.table.writers().await?, Instant::now()) {
-                continue;
+            let must_list_writers = floor.record_read(waiting.id_range()?, Instant::now());
+            if must_list_writers {
+                let writers = self.table.writers().await?;
+                let is_read_valid = floor.record_writers(writers, Instant::now());
+                if !is_read_valid {
+                    continue;
+                }
             }
-            // A row that was reset is below the floor, and an `end` must not overtake it.
+
+            // A refused row that was reset may be below the floor, and a row that ends its topic must not overtake it.
             if after > BOTTOM && waiting.has_end() && self.table.refused_count().await? != self.refused_count {
                 self.next_scan = Instant::now();
                 continue;
@@ -100,19 +109,27 @@ impl Reader {
         }
     }
 
-    /// The least time from the beginning of this poll to that of the next.
-    pub(super) fn pause(waiting: &Waiting) -> Duration {
+    /// The minimum time from the start of the poll that returned `waiting` to the start of the next poll.
+    pub(super) fn poll_interval_min(waiting: &Waiting) -> Duration {
         waiting.cost * POLL_PAUSE_FACTOR
     }
 
+    /// Scans the table from its lowest id, and decides whether reads need a floor.
     async fn scan(&mut self) -> Result<(), OutboxError> {
         let scan = self.table.scan().await?;
-        (self.refused_count, self.scan_cost) = (scan.refused_count, scan.cost);
+        self.refused_count = scan.refused_count;
+        self.scan_cost = scan.cost;
         self.next_scan = Instant::now() + CHECK_INTERVAL.max(scan.cost * SCAN_PAUSE_FACTOR);
-        let has_floor = scan.cost > SLOW_SCAN && self.table.has_rising_ids().await?;
-        self.floor = has_floor.then(|| self.floor.take().unwrap_or_else(Floor::new));
-        if let Some((floor, lowest)) = self.floor.as_mut().zip(scan.lowest) {
-            floor.found(lowest);
+
+        let uses_floor = scan.cost > SLOW_SCAN && self.table.has_rising_ids().await?;
+        if !uses_floor {
+            self.floor = None;
+            return Ok(());
+        }
+
+        let floor = self.floor.get_or_insert_with(Floor::new);
+        if let Some(lowest) = scan.lowest {
+            floor.reset_if_hiding(lowest);
         }
         Ok(())
     }

@@ -8,16 +8,19 @@ use crate::domain::TopicName;
 use crate::node::Node;
 use crate::state::OutboxRow;
 
-/// Call it once the rows are fed, since a message that is stored later hides a refusal. `invalid`: those that were left out.
-pub(super) fn remember(node: &Node, waiting: &Waiting, invalid: &[(OutboxRow, Option<Reason>)]) {
+/// Records each topic whose last row in `waiting` was refused. `invalid` lists the rows that failed validation.
+///
+/// Call this after publishing the rows, because a message that is stored later hides the refusal.
+pub(super) fn record(node: &Node, waiting: &Waiting, invalid: &[(OutboxRow, Option<Reason>)]) {
     let batch = node.outbox_batch();
-    let fed =
+    let refused =
         batch.rows.iter().filter_map(|(row, refusal)| Some((row.id, Reason::from(refusal.as_ref()?).to_string())));
     let invalid = invalid.iter().filter_map(|(row, reason)| Some((row.id, reason.as_ref()?.to_string())));
-    let reasons: HashMap<_, _> = fed.chain(invalid).collect();
+    let reasons: HashMap<_, _> = refused.chain(invalid).collect();
     if reasons.is_empty() {
         return;
     }
+
     let last_rows: BTreeMap<_, _> = waiting.rows().flatten().map(|(row, content)| (content.topic, row.id)).collect();
     for (topic, id) in last_rows {
         if let (Ok(topic), Some(reason)) = (TopicName::parse(topic), reasons.get(&id)) {

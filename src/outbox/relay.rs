@@ -1,4 +1,4 @@
-//! The leader's loop: settle, read, feed.
+//! The leader's loop, which settles the last batch, reads the next rows, and publishes them.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info};
 
-use super::hold::Hold;
+use super::hold::WebhookBackpressure;
 use super::reader::Reader;
 use super::row::Reason;
 use super::table::{BATCH_ROWS_MAX, Table, Waiting};
-use super::{Held, Leading, Options, Outbox, OutboxError};
+use super::{LeaderStatus, Options, Outbox, OutboxError, WebhookWait};
 use crate::backoff::Backoff;
 use crate::node::{NoRoom, Node, OutboxPublishError};
 use crate::state::{OutboxBatch, OutboxRow};
@@ -26,105 +26,131 @@ pub(super) struct Relay {
     outbox: Outbox,
     node: Node,
     options: Options,
-    hold: Hold,
+    backpressure: WebhookBackpressure,
 }
 
 impl Relay {
     pub(super) async fn run(outbox: Outbox, node: Node, options: Options, reading: watch::Receiver<Reading>) {
-        // Rows that wait may need the declared policies.
+        // Waiting rows may depend on the declared policies, so don't publish them before the node serves.
         node.wait_until_serving().await;
         loop {
             // Forgets the previous term as leader, also if it ended in a panic.
             outbox.update(|status| status.leading = None);
-            let hold = Hold::new(options.webhook.clone(), reading.clone());
-            let mut relay = Self { outbox: outbox.clone(), node: node.clone(), options: options.clone(), hold };
+            let backpressure = WebhookBackpressure::new(options.webhook.clone(), reading.clone());
+            let mut relay = Self { outbox: outbox.clone(), node: node.clone(), options: options.clone(), backpressure };
             node.while_leading(relay.lead()).await;
         }
     }
 
-    /// Connects again after each error.
+    /// Relays rows, and reconnects with backoff after each error.
     async fn lead(&mut self) -> Infallible {
-        let leading = Leading { caught_up: Instant::now(), failure: None, refused_rows: None, held: None };
+        let leading = LeaderStatus { caught_up: Instant::now(), failure: None, refused_rows: None, held: None };
         self.outbox.update(|status| status.leading = Some(leading));
+
         let mut failures = 0;
         loop {
             let mut has_worked = false;
             let Err(error) = self.connect_and_relay(&mut has_worked).await else { continue };
+
             let failure = with_causes(&error);
-            // The health monitor logs it if it lasts.
+            // The health monitor logs a warning if the failure persists.
             debug!(error = %failure, "the outbox failed");
             self.outbox.update(|status| status.errors += 1);
             self.outbox.update_leading(|leading| leading.failure = Some(failure));
+
             failures = if has_worked { 0 } else { failures + 1 };
             sleep(BACKOFF.delay(failures)).await;
         }
     }
 
-    /// Returns when the URL has changed.
+    /// Relays rows over one connection. Returns `Ok` when the URL has changed. Sets `has_worked` after the first full
+    /// round.
     async fn connect_and_relay(&mut self, has_worked: &mut bool) -> Result<(), OutboxError> {
         // A new leader may not have applied the last batch yet.
         self.node.read_barrier(self.deadline()).await?;
         let url = self.url().await;
         let mut reader = Reader::new(Table::open(&self.options, self.node.cluster().cluster).await?);
-        let (mut batch, mut rows_max) = (self.node.outbox_batch(), BATCH_ROWS_MAX);
+
+        let mut batch = self.node.outbox_batch();
+        let mut rows_max = BATCH_ROWS_MAX;
         self.settle_batch(&mut reader, &batch).await?;
+
         loop {
             let began = Instant::now();
             let waiting = reader.read(rows_max).await?;
             let taken = self.publish(&mut reader, &batch, &waiting).await?;
-            // At this point each row that is marked has left the last batch, so whoever sees the finding can reset it.
+
+            // Refused rows are reported here, where no marked row is in the last batch any more. An operator who sees
+            // the finding can therefore reset the row without it being marked again.
             let is_check_due = reader.is_check_due();
             if is_check_due {
                 let refused_rows = reader.check().await?;
                 self.outbox.update_leading(|leading| leading.refused_rows = refused_rows);
             }
+
             let newest = self.node.outbox_batch();
             if newest.number != batch.number {
                 batch = newest;
                 self.settle_batch(&mut reader, &batch).await?;
             }
-            if !std::mem::replace(has_worked, true) {
+            if !*has_worked {
+                *has_worked = true;
                 info!("reading the outbox");
             }
-            let doubt = reader.doubt();
+
+            let visibility_error = reader.visibility_error();
             if is_check_due {
-                self.outbox.update_leading(|leading| leading.failure = doubt.as_ref().map(ToString::to_string));
+                self.outbox
+                    .update_leading(|leading| leading.failure = visibility_error.as_ref().map(ToString::to_string));
                 if self.url().await != url {
                     info!("the URL of the outbox has changed");
                     return Ok(());
                 }
             }
-            // What is read and not taken is read again.
+
+            // Rows that were read but not published must be read again, so the read size follows what was published.
             rows_max = BATCH_ROWS_MAX.min(2 * taken.unwrap_or(rows_max).max(rows_max / 4).max(1));
-            if taken.is_none() && !waiting.is_full {
-                if doubt.is_none() {
+
+            let has_reached_end = taken.is_none() && !waiting.is_full;
+            if has_reached_end {
+                if visibility_error.is_none() {
                     self.outbox.update_leading(|leading| leading.caught_up = began);
                 }
-                self.hold.caught_up();
-                let pause = Reader::pause(&waiting);
+                self.backpressure.renew_budgets();
+
+                let pause = Reader::poll_interval_min(&waiting);
                 drop(waiting);
                 sleep_until(began + self.options.poll.max(pause)).await;
             }
         }
     }
 
-    /// Feeds the rows that were read after `settled` was settled, and marks those that are no messages. If it leaves some for
-    /// later, it returns how many it has fed.
+    /// Publishes the valid rows of `waiting`, and marks the invalid ones. The rows must have been read after the batch
+    /// `settled` was settled.
+    ///
+    /// Returns the number of rows taken into the new batch if some were left for later, and `None` otherwise.
     async fn publish(
         &mut self,
         reader: &mut Reader,
         settled: &OutboxBatch,
         waiting: &Waiting,
     ) -> Result<Option<usize>, OutboxError> {
-        let stored = settled.rows.iter().filter(|(_, refusal)| refusal.is_none() && !waiting.is_empty());
-        let deleted: HashSet<_> = stored.map(|(row, _)| (row.id, row.key)).collect();
-        let (mut rows, mut messages, mut invalid, mut incomplete) =
-            (Vec::new(), Vec::new(), Vec::new(), HashSet::new());
+        let mut deleted = HashSet::new();
+        if !waiting.is_empty() {
+            let stored = settled.rows.iter().filter(|(_, refusal)| refusal.is_none());
+            deleted.extend(stored.map(|(row, _)| (row.id, row.key)));
+        }
+
+        let mut rows = Vec::new();
+        let mut messages = Vec::new();
+        let mut invalid = Vec::new();
+        let mut incomplete = HashSet::new();
         for row in waiting.rows() {
             let (row, content) = row?;
             if deleted.contains(&(row.id, row.key)) {
                 return Err(OutboxError::NotDeleted { id: row.id });
             }
+
             let is_incomplete = content.has_refused_rows || incomplete.contains(content.topic);
             match content.message(row, is_incomplete, &self.node, &self.options) {
                 Ok(message) => {
@@ -138,25 +164,30 @@ impl Relay {
             }
         }
         self.settle(reader, &invalid).await?;
+
         let mut permit = self.node.wait_until_outbox_may_publish().await;
-        let (count, deadline) = (rows.len(), self.deadline());
-        let mut lines = self.node.batch_items(messages, deadline).await?;
-        let held = self.hold.admit(&self.node, &mut lines, deadline).await?;
-        let fed = self.node.publish_outbox_rows(settled.number, rows, lines, deadline).await;
-        self.hold.record_fed(&self.node, &mut permit);
+        let count = rows.len();
+        let deadline = self.deadline();
+        let mut items = self.node.batch_items(messages, deadline).await?;
+        let held = self.backpressure.admit(&self.node, &mut items, deadline).await?;
+        let published = self.node.publish_outbox_rows(settled.number, rows, items, deadline).await;
+        self.backpressure.record_published(&self.node, &mut permit);
         drop(permit);
-        super::refusals::remember(&self.node, waiting, &invalid);
-        let taken = fed.map_err(|error| match error {
+
+        super::refusals::record(&self.node, waiting, &invalid);
+        let taken = published.map_err(|error| match error {
             OutboxPublishError::NoRoom(NoRoom::Disks(_) | NoRoom::VotersDown(_)) => OutboxError::DisksFull,
             OutboxPublishError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,
             OutboxPublishError::Write(error) => error.into(),
         })?;
+
         if let Some((topic, reason)) = held {
-            self.hold.wait(reason).await;
-            let held = self.hold.long_wait(reason).map(|waited| Held { topic, waited, at: Instant::now() });
+            self.backpressure.wait(reason).await;
+            let held =
+                self.backpressure.long_wait(reason).map(|waited| WebhookWait { topic, waited, at: Instant::now() });
             self.outbox.update_leading(|leading| leading.held = held);
         }
-        Ok((taken < count).then_some(taken))
+        Ok(if taken < count { Some(taken) } else { None })
     }
 
     async fn settle_batch(&self, reader: &mut Reader, batch: &OutboxBatch) -> Result<(), OutboxError> {
@@ -174,7 +205,7 @@ impl Relay {
         Ok(())
     }
 
-    /// If it can't be read, connecting says why.
+    /// Reads the URL, to detect a change. Errors are ignored here, because the next connection attempt reports them.
     async fn url(&self) -> Option<Vec<u8>> {
         let url = self.options.url.clone();
         task::spawn_blocking(move || url.read()).await.ok()?.ok()

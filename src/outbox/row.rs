@@ -1,4 +1,4 @@
-//! From a row of the table to a message, or to the reason why it can't be one.
+//! Validates a row of the table, and converts it to a message.
 
 use serde_json::value::RawValue;
 use thiserror::Error;
@@ -14,14 +14,14 @@ use crate::state::{ItemRefusal, OutboxRow};
 
 /// The columns of a row that make its message.
 pub(super) struct Content<'a> {
-    /// Of all of them. Those of a row that is too large are not fetched.
+    /// The total size of the columns. If it exceeds the limit, the value, the type and the headers are not fetched.
     pub(super) bytes: u64,
     pub(super) topic: &'a str,
     pub(super) value: &'a str,
     pub(super) kind: Option<&'a str>,
     pub(super) headers: Option<&'a str>,
     pub(super) end: bool,
-    /// For an `end`: whether the table has refused rows of its topic.
+    /// Whether the table has refused rows with the same topic. Only computed if `end` is set.
     pub(super) has_refused_rows: bool,
 }
 
@@ -69,7 +69,8 @@ impl From<&ItemRefusal> for Reason {
 }
 
 impl Content<'_> {
-    /// Checks what a publish over HTTP is checked for. `is_incomplete`: whether the topic lacks a refused row.
+    /// Converts the row to a message, with the same checks as a publish over HTTP. `is_incomplete` says whether another
+    /// row of the topic was refused, in which case this row may not end the topic.
     pub(super) fn message(
         &self,
         row: OutboxRow,
@@ -80,16 +81,19 @@ impl Content<'_> {
         if self.bytes > options.message_bytes_max {
             return Err(Reason::TooLarge { bytes: self.bytes, bytes_max: options.message_bytes_max });
         }
+
         let topic = TopicName::parse(self.topic)?;
         if !options.publish.iter().any(|pattern| pattern.matches(&topic)) {
             return Err(Reason::Forbidden);
         }
-        // Some ORMs write JSON's null for "none".
+
+        // Some ORMs write JSON's null instead of SQL's.
         let headers = serde_json::from_str::<Option<&RawValue>>(self.headers.unwrap_or("null"));
         let headers = headers.map_err(|_| HeadersError::NotStrings)?.map(Headers::from_raw).transpose()?;
         if headers.as_ref().is_some_and(Headers::has_sender) && node.stamps_sender(&topic) {
             return Err(Reason::Sender);
         }
+
         let key = IdempotencyKey::parse(&Uuid::from_u128(row.key).to_string()).expect("a UUID is a key");
         let kind = self.kind.map(EventType::parse).transpose()?;
         let message = NewMessage::new(JsonText::parse(self.value)?, headers.unwrap_or_default(), kind, Some(key));

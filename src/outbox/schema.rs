@@ -4,10 +4,10 @@ use uuid::Uuid;
 
 use crate::config::TableName;
 
-/// Of the table that says which cluster reads the outbox.
+/// The name suffix of the owner table, which records the cluster that reads the outbox.
 pub(super) const OWNER_SUFFIX: &str = "_cluster";
 
-/// The roles that get grants. Without one, its grants are comments.
+/// The database roles to grant privileges to. If a role is `None`, its grants are printed as SQL comments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Roles<'a> {
     pub(crate) broker: Option<&'a str>,
@@ -15,11 +15,14 @@ pub(crate) struct Roles<'a> {
 }
 
 pub(crate) fn schema(name: &TableName, message_bytes_max: u64, roles: Roles<'_>) -> String {
-    let (table, owner) = (name.quoted(""), name.quoted(OWNER_SUFFIX));
-    // `if not exists` would need the right to create schemas, also if this one exists.
+    let table = name.quoted("");
+    let owner = name.quoted(OWNER_SUFFIX);
+
+    // `if not exists` would need the privilege to create schemas, even if this schema exists.
     let create_schema = name.schema().map_or_else(String::new, |schema| {
         format!("do $$ begin if to_regnamespace('\"{schema}\"') is null then create schema \"{schema}\"; end if; end $$;\n\n")
     });
+
     let grants = |role: Option<&str>, example: &str, rights: &[String]| -> String {
         let usage = name.schema().map(|schema| format!("usage on schema \"{schema}\""));
         let grant = |what: &String| match role {
@@ -31,6 +34,7 @@ pub(crate) fn schema(name: &TableName, message_bytes_max: u64, roles: Roles<'_>)
     let application = grants(roles.application, "app", &[format!("insert, select on {table}")]);
     let rights = [format!("select, delete, update (refused) on {table}"), format!("select, insert, update on {owner}")];
     let broker = grants(roles.broker, "repl", &rights);
+
     format!(
         r#"{create_schema}-- The application inserts a row for each message. The broker deletes it once it is published.
 create table {table} (

@@ -20,39 +20,40 @@ const BATCH_BYTES: u64 = 3 * 1024 * 1024;
 
 const REFUSED_COUNT_MAX: u64 = 10_000;
 
-/// For how many microseconds the server has worked on this transaction.
+/// An SQL expression for the microseconds that the database has spent on this transaction so far.
 const COST: &str = "(abs(extract(epoch from clock_timestamp() - statement_timestamp())) * 1e6)::bigint";
 
 /// The outbox in the database, once it is known to belong to this cluster.
 pub(super) struct Table {
     connection: Connection,
-    /// As SQL.
+    /// The table's name, quoted for SQL.
     name: String,
     owner_table: String,
     cluster: Uuid,
     message_bytes_max: u64,
 }
 
-/// The first rows that wait, by id.
+/// The result of a read: the first unpublished rows, in the order of their ids.
 pub(super) struct Waiting {
     rows: Vec<SimpleQueryRow>,
-    /// Whether a limit has ended the batch, so that more may wait.
+    /// Whether the read reached its row limit or its size limit, so that more rows may be waiting.
     pub(super) is_full: bool,
     /// How long the server has worked on the query.
     pub(super) cost: Duration,
 }
 
-/// What the role can do with the table.
+/// The settings of the broker's database role that affect how it reads the table.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Access {
     /// Whether row-level security applies, and no policy is known to show all rows.
     pub(super) hides_rows: bool,
+    /// Whether the default isolation level is serializable.
     is_serializable: bool,
 }
 
-/// A look at the table from its lowest id.
+/// The result of scanning the table from its lowest id, regardless of the floor.
 pub(super) struct Scan {
-    /// Of the rows that wait.
+    /// The id of the first waiting row.
     pub(super) lowest: Option<i64>,
     pub(super) refused_count: u64,
     pub(super) cost: Duration,
@@ -71,16 +72,18 @@ impl Table {
         Ok(table)
     }
 
-    /// Whether a row waits after this id.
+    /// Whether any waiting row has an id above `after`.
     pub(super) async fn has_rows(&mut self, after: i64, access: Access) -> Result<bool, OutboxError> {
         let query =
             format!("select from {} where refused is null and id > {} order by id limit 1", self.name, id(after));
-        self.connection.finds(&query, access.is_serializable).await
+        self.connection.returns_rows(&query, access.is_serializable).await
     }
 
-    /// The first rows that wait after this id.
+    /// Reads the first waiting rows with ids above `after`, and checks that this cluster still owns the table.
     pub(super) async fn read(&mut self, after: i64, rows_max: usize) -> Result<Waiting, OutboxError> {
-        let (Self { name, owner_table, message_bytes_max, .. }, after) = (&*self, id(after));
+        let Self { name, owner_table, message_bytes_max, .. } = &*self;
+        let after = id(after);
+
         // `batch` is computed only as far as it is read, so the server doesn't unpack large values that are left for later.
         let statements = format!(
             r#"with batch as materialized (
@@ -102,10 +105,12 @@ impl Table {
             from batch limit (select number from batch where total >= {BATCH_BYTES} limit 1);
             select (select cluster from {owner_table}), {COST}"#
         );
+
         loop {
             let mut rows = self.connection.transact(&statements).await?;
             let last = rows.pop().ok_or(OutboxError::Column)?;
-            if column(&last, 0).ok() == Some(self.cluster) {
+            let is_owner = column(&last, 0).ok() == Some(self.cluster);
+            if is_owner {
                 let is_full = rows.last().is_some_and(|row| is_true(row, 8));
                 return Ok(Waiting { rows, is_full, cost: Duration::from_micros(column(&last, 1)?) });
             }
@@ -114,18 +119,21 @@ impl Table {
     }
 
     pub(super) async fn scan(&mut self) -> Result<Scan, OutboxError> {
-        // Short names, as in `access`: an idle outbox gets them for months.
+        // One-letter column names keep the response small, here and in `access`. Even an idle outbox repeats these
+        // queries.
         let statements = format!(
             "select (select id from {} where refused is null order by id limit 1) a, ({}) b; select {COST} c",
             self.name,
-            self.count_of_refused()
+            self.refused_count_query()
         );
+
         let [found, cost] = &*self.connection.transact(&statements).await? else { return Err(OutboxError::Column) };
         let cost = Duration::from_micros(column(cost, 0)?);
         Ok(Scan { lowest: column(found, 0).ok(), refused_count: column(found, 1)?, cost })
     }
 
-    /// Whether ids rise in the order in which they are drawn. With a cache, each session has a range of its own.
+    /// Whether ids are allocated in increasing order. They aren't if the sequence has a cache, since each session then
+    /// has its own range.
     pub(super) async fn has_rising_ids(&mut self) -> Result<bool, OutboxError> {
         let statement = format!(
             "select from pg_sequence
@@ -146,8 +154,10 @@ impl Table {
         self.connection.transact(&statement).await?.iter().map(writer).collect()
     }
 
+    /// Checks that the broker can still use the table, and whether it sees all rows.
+    ///
     /// # Errors
-    /// Also if the server takes no writes any more, or the table has become that of another cluster.
+    /// A statement fails, the database has become read-only, or another cluster now owns the table.
     pub(super) async fn access(&mut self) -> Result<Access, OutboxError> {
         let Self { name, owner_table, cluster, .. } = &*self;
         let statement = format!(
@@ -156,23 +166,28 @@ impl Table {
                 (select cluster from {owner_table}) = '{cluster}' d"
         );
         let row = self.connection.row(&statement).await?;
-        if is_true(&row, 0) {
+        let is_read_only = is_true(&row, 0);
+        let has_row_security = is_true(&row, 1);
+        let is_serializable = is_true(&row, 2);
+        let is_owner = is_true(&row, 3);
+
+        if is_read_only {
             return Err(OutboxError::ReadOnly);
         }
-        if !is_true(&row, 3) {
+        if !is_owner {
             self.claim().await?;
         }
-        Ok(Access {
-            hides_rows: is_true(&row, 1) && !self.policies_show_all().await?,
-            is_serializable: is_true(&row, 2),
-        })
+
+        let hides_rows = has_row_security && !self.policies_show_all().await?;
+        Ok(Access { hides_rows, is_serializable })
     }
 
-    pub(super) fn hidden(&self) -> OutboxError {
+    pub(super) fn hidden_rows_error(&self) -> OutboxError {
         OutboxError::Hidden { table: self.name.clone() }
     }
 
-    /// Evaluates the role's policies for reading: all restrictive ones must hold, and one of the others.
+    /// Whether the row-level security policies let the role read every row. All restrictive policies must hold, and at
+    /// least one permissive policy.
     async fn policies_show_all(&mut self) -> Result<bool, OutboxError> {
         let statement = format!(
             "select polpermissive a, case when polqual::text not like '%{{VAR %' then pg_get_expr(polqual, polrelid) end b
@@ -183,40 +198,51 @@ impl Table {
             order by pg_get_expr(polqual, polrelid) <> 'true'",
             self.name
         );
+
         let mut is_permitted = false;
         for policy in self.connection.transact(&statement).await? {
-            if is_true(&policy, 0) {
-                is_permitted = is_permitted || self.holds(text(&policy, 1)).await?;
-            } else if !self.holds(text(&policy, 1)).await? {
+            let is_permissive = is_true(&policy, 0);
+            let condition = text(&policy, 1);
+            if is_permissive {
+                is_permitted = is_permitted || self.holds(condition).await?;
+            } else if !self.holds(condition).await? {
                 return Ok(false);
             }
         }
         Ok(is_permitted)
     }
 
-    /// Whether the condition of a policy is known to hold. `None` is one that depends on a column.
+    /// Whether a policy's condition is known to hold for all rows. `condition` is `None` if it depends on a column.
     async fn holds(&mut self, condition: Option<&str>) -> Result<bool, OutboxError> {
-        let Some(condition) = condition.filter(|condition| *condition != "true") else {
-            return Ok(condition.is_some());
-        };
+        let Some(condition) = condition else { return Ok(false) };
+        if condition == "true" {
+            return Ok(true);
+        }
+
         match self.connection.transact(&format!("select where {condition}")).await {
-            // It may name what the role can use only through the policy.
+            // The condition may refer to objects that the role can't access outside the policy.
             Err(OutboxError::Schema(_) | OutboxError::Refused(_)) => Ok(false),
             rows => Ok(!rows?.is_empty()),
         }
     }
 
-    /// Deletes the rows without a reason, and marks the others. Returns how many of each there still were.
+    /// Marks the rows that have a refusal reason, and deletes the others. Returns the numbers of deleted and of marked
+    /// rows, which exclude rows that were already settled.
     pub(super) async fn settle(&mut self, rows: &[(OutboxRow, Option<Reason>)]) -> Result<(u64, u64), OutboxError> {
         if rows.is_empty() {
             return Ok((0, 0));
         }
+
         let stored = rows.iter().filter(|(_, reason)| reason.is_none()).map(|(row, _)| row);
         let refused = rows.iter().filter(|(_, reason)| reason.is_some()).map(|(row, _)| row);
-        let (refused_ids, is_stored, is_refused) = (ids(refused.clone()), is_among(stored), is_among(refused));
+        let refused_ids = ids(refused.clone());
+        let is_stored = is_among(stored);
+        let is_refused = is_among(refused);
         let reasons = array(rows.iter().filter_map(|(_, reason)| reason.as_ref().map(array_element)));
         let name = &self.name;
-        // A delete that a crash undoes would publish its rows again. There is no join, whose plan could take seconds.
+
+        // The commit is synchronous, because rows would be published again if a database crash undid their deletion.
+        // Joins are avoided, since a badly planned one could take seconds.
         let statements = format!(
             "select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off';
             with deleted as (delete from {name} where {is_stored} returning 1),
@@ -227,6 +253,7 @@ impl Table {
             select (select count(*) from deleted), (select count(*) from marked),
                 (select min(id) from {name} where {is_refused} and refused is null and id not in (select id from marked))"
         );
+
         let counts = self.connection.row(&statements).await?;
         if let Ok(id) = column(&counts, 2) {
             return Err(OutboxError::NotMarked { id });
@@ -246,10 +273,10 @@ impl Table {
     }
 
     pub(super) async fn refused_count(&mut self) -> Result<u64, OutboxError> {
-        column(&self.connection.row(&self.count_of_refused()).await?, 0)
+        column(&self.connection.row(&self.refused_count_query()).await?, 0)
     }
 
-    fn count_of_refused(&self) -> String {
+    fn refused_count_query(&self) -> String {
         format!("select count(*) from {} where refused is not null", self.name)
     }
 
@@ -271,13 +298,10 @@ impl Waiting {
         self.rows.iter().any(|row| is_true(row, 3))
     }
 
-    /// The first and the last.
-    pub(super) fn ids(&self) -> Result<Option<(i64, i64)>, OutboxError> {
-        self.rows
-            .first()
-            .zip(self.rows.last())
-            .map(|(first, last)| Ok((column(first, 0)?, column(last, 0)?)))
-            .transpose()
+    /// The ids of the first and the last row, or `None` if there are no rows.
+    pub(super) fn id_range(&self) -> Result<Option<(i64, i64)>, OutboxError> {
+        let Some((first, last)) = self.rows.first().zip(self.rows.last()) else { return Ok(None) };
+        Ok(Some((column(first, 0)?, column(last, 0)?)))
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = Result<(OutboxRow, Content<'_>), OutboxError>> {
@@ -297,12 +321,13 @@ impl Waiting {
     }
 }
 
-/// The literal of an id. Without the quotes, the lowest one would be no `bigint`.
+/// Formats an id as an SQL literal. Without the quotes, `i64::MIN` would be out of range for `bigint`.
 fn id(id: i64) -> String {
     format!("'{id}'::bigint")
 }
 
-/// A condition for these rows. Ids come again when a table is restored or created anew; keys don't.
+/// An SQL condition that matches these rows. It also compares keys, because ids are reused after a table is restored or
+/// recreated.
 fn is_among<'a>(rows: impl Iterator<Item = &'a OutboxRow> + Clone) -> String {
     let keys = array(rows.clone().map(|row| format!("{:032x}", row.key)));
     format!("id = any({}) and key = any({keys}::uuid[])", ids(rows))
@@ -312,12 +337,12 @@ fn ids<'a>(rows: impl Iterator<Item = &'a OutboxRow>) -> String {
     array(rows.map(|row| row.id.to_string())) + "::bigint[]"
 }
 
-/// The literal of an array.
+/// Formats elements as an SQL array literal.
 fn array(elements: impl Iterator<Item = String>) -> String {
     format!("'{{{}}}'", elements.collect::<Vec<_>>().join(",").replace('\'', "''"))
 }
 
-/// Without backslashes, whose meaning depends on a setting of the server.
+/// Quotes a reason as an array element. This avoids backslashes, whose meaning depends on a database setting.
 fn array_element(reason: &Reason) -> String {
     format!("\"{}\"", reason.to_string().replace(['"', '\\'], "`"))
 }

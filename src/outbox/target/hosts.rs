@@ -1,4 +1,4 @@
-//! The hosts of a URL: the lists `host`, `hostaddr` and `port`, side by side.
+//! The hosts of a URL, combined from its parallel lists `host`, `hostaddr` and `port`.
 
 use std::net::IpAddr;
 
@@ -13,17 +13,20 @@ const PORT: u16 = 5432;
 pub(super) struct Host {
     /// A name, an IP address, or the directory of a Unix socket.
     pub(super) name: String,
-    /// If there is one, the name is only for the certificate.
+    /// The address to connect to. If it is set, `name` is only used to verify the certificate.
     pub(super) address: Option<IpAddr>,
     pub(super) port: u16,
 }
 
 impl Host {
-    /// At least one.
+    /// Lists the hosts of a URL. The result is never empty.
     pub(super) fn list(parameters: &Parameters) -> Result<Vec<Self>, UrlError> {
         let list = |name| parameters.get(name).map_or_else(Vec::new, |list| list.split(',').collect());
-        let (names, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
+        let names = list("host");
+        let addresses = list("hostaddr");
+        let ports = list("port");
         let count = names.len().max(addresses.len()).max(1);
+
         let bad_address = || UrlError::Expected { name: "hostaddr", expected: "an IP address for each host" };
         let bad_port = || UrlError::Expected { name: "port", expected: "a number up to 65535, or one for each host" };
         if !names.is_empty() && !addresses.is_empty() && names.len() != addresses.len() {
@@ -32,6 +35,7 @@ impl Host {
         if ports.len() > 1 && ports.len() != count {
             return Err(bad_port());
         }
+
         let host = |index| {
             let [name, address, port] = [names.get(index), addresses.get(index), ports.get(index).or(ports.first())]
                 .map(|item| item.copied().filter(|item| !item.is_empty()));
@@ -48,7 +52,7 @@ impl Host {
         self.name.starts_with('/') && self.address.is_none()
     }
 
-    /// Whether its name or its address is of another machine.
+    /// Whether the host's name or address refers to another machine.
     pub(super) fn is_remote(&self) -> bool {
         let is_remote = |address: IpAddr| !address.to_canonical().is_loopback();
         let is_local_name = self.name == "localhost" || self.name.starts_with('/');

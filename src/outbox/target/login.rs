@@ -1,4 +1,4 @@
-//! Logging in: one address after the other, each with its own timeout.
+//! Logs in to the database, trying one address after another, each with its own timeout.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::{Io, Target, TargetError};
 use crate::text::with_causes;
 use crate::tls::CertificateFault;
 
-/// The default while another address waits for its turn.
+/// The default login timeout if there are more addresses to try.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The default for the last address: time for a serverless database to wake.
+/// The default login timeout for the last address. It gives a serverless database time to wake up.
 const LAST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Each host or address that was tried, and its error.
@@ -42,19 +42,20 @@ enum LoginError {
 }
 
 impl Target {
-    /// Logs in at the first host that takes writes.
+    /// Logs in to the first host that accepts writes.
     pub(in crate::outbox) async fn connect(self) -> Result<(Client, Io), TargetError> {
         let mut failures = Vec::new();
-        let mut hosts = self.in_order((1..).zip(&self.hosts).collect()).peekable();
+        let mut hosts = self.in_connection_order((1..).zip(&self.hosts).collect()).peekable();
         while let Some((number, host)) = hosts.next() {
             let mut addresses = match self.resolve(host).await {
-                Ok(addresses) => self.in_order(addresses).peekable(),
+                Ok(addresses) => self.in_connection_order(addresses).peekable(),
                 Err(error) => {
-                    // A name that nobody knows may be a piece of the password.
+                    // Don't quote a name that doesn't resolve: in a malformed URL, it may be part of the password.
                     failures.push((format!("host {number} of the URL"), LoginError::Resolve(error)));
                     continue;
                 }
             };
+
             while let Some(address) = addresses.next() {
                 let is_last = hosts.peek().is_none() && addresses.peek().is_none();
                 let limit = self.timeout.unwrap_or(if is_last { LAST_TIMEOUT } else { TIMEOUT });
@@ -69,19 +70,20 @@ impl Target {
         Err(TargetError::Connect(Failures(failures)))
     }
 
-    fn in_order<T>(&self, mut items: Vec<T>) -> std::vec::IntoIter<T> {
+    fn in_connection_order<T>(&self, mut items: Vec<T>) -> std::vec::IntoIter<T> {
         if self.config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             fastrand::shuffle(&mut items);
         }
         items.into_iter()
     }
 
-    /// At least one address. That of a Unix socket is `None`.
+    /// Resolves a host to at least one address. For a Unix socket, the only element is `None`.
     async fn resolve(&self, host: &Host) -> io::Result<Vec<Option<IpAddr>>> {
         if host.is_socket() || host.address.is_some() {
             return Ok(vec![host.address]);
         }
-        // The resolver may need 5 s to turn to its second server.
+
+        // The resolver may need 5 s to fall back to its second name server.
         let found = timeout(self.timeout.unwrap_or(LAST_TIMEOUT), lookup_host((&*host.name, host.port))).await??;
         let addresses: Vec<_> = found.map(|address| Some(address.ip())).collect();
         if addresses.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(addresses) }
@@ -93,10 +95,12 @@ impl Target {
         if let Some(address) = address {
             config.hostaddr(address);
         }
+
         let Some((tls, address)) = self.tls.as_ref().zip(address) else {
             let (client, io) = config.host(&host.name).ssl_mode(SslMode::Disable).connect(NoTls).await?;
             return Ok((client, Box::pin(io)));
         };
+
         config.host(if tls.needs_other_name(&host.name) { address.to_string() } else { host.name.clone() });
         let mut tls = tls.config(&host.name);
         // Required with `sslnegotiation=direct`.
@@ -105,6 +109,7 @@ impl Target {
         Ok((client, Box::pin(io)))
     }
 
+    /// Describes a host for an error message. `number` is its place in the URL, counted from 1.
     fn label(&self, number: usize, host: &Host, address: Option<IpAddr>) -> String {
         let Host { name, port, .. } = host;
         match address {
@@ -118,9 +123,10 @@ impl Target {
 
 impl From<tokio_postgres::Error> for LoginError {
     fn from(error: tokio_postgres::Error) -> Self {
-        if let Some(said) = error.as_db_error() {
-            return Self::Refused(said.message().to_owned());
+        if let Some(db_error) = error.as_db_error() {
+            return Self::Refused(db_error.message().to_owned());
         }
+
         let advice = match CertificateFault::of(&error) {
             None => return Self::Other(error),
             Some(CertificateFault::Name) => {

@@ -1,12 +1,12 @@
 //! Where to connect to, and how to log in there.
 //!
-//! A URL means what it means in libpq, but TLS is verified unless the URL opts out, nothing falls back to plain text, and
-//! nothing waits forever. No error quotes a part of the URL that may be a piece of the password.
+//! URLs are interpreted as in libpq, with three exceptions: certificates are verified unless the URL opts out, TLS
+//! never falls back to plain text, and every wait has a timeout. No error quotes text that may be part of the password.
 //!
 //! | file | content |
 //! |---|---|
-//! | `url` | from the text to parameters |
-//! | `vocabulary` | the parameters that drivers have |
+//! | `url` | parsing a URL into parameters |
+//! | `vocabulary` | the parameters that other drivers use |
 //! | `hosts` | the list of hosts |
 //! | `security` | when to use TLS, and what to verify |
 //! | `login` | trying the hosts, each with its timeout |
@@ -34,7 +34,7 @@ use super::Options;
 use crate::text::{self, Debris, Input};
 use crate::tls::{ClientTls, TlsError};
 
-/// Why there is no connection.
+/// Why the outbox can't connect to the database.
 #[derive(Debug, Error)]
 pub(crate) enum TargetError {
     #[error("can't read {input} (--outbox-url-file)")]
@@ -52,14 +52,15 @@ pub(crate) enum TargetError {
 /// Reads and writes the socket of a connection while it is polled.
 pub(super) type Io = Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>;
 
-/// A database, with all that it takes to connect. It has no `Debug`, because of the password.
+/// Everything that is needed to connect to the database. It doesn't implement `Debug`, because it contains the
+/// password.
 pub(super) struct Target {
-    /// What all hosts have in common.
+    /// The connection settings that all hosts share.
     config: Config,
     hosts: Vec<Host>,
-    /// For each address. `None`: the default.
+    /// The login timeout for each address, if the URL sets one.
     timeout: Option<Duration>,
-    /// For all hosts but Unix sockets.
+    /// The TLS settings, which don't apply to Unix sockets. `None` if TLS is off.
     tls: Option<ClientTls>,
     /// Whether errors may name the hosts.
     shows_hosts: bool,
@@ -71,6 +72,7 @@ impl Target {
         let input = || options.url.clone();
         let url = options.url.read_to_string().map_err(|source| TargetError::UrlFile { input: input(), source })?;
         let url = text::without_outer_quotes(&url);
+
         let invalid = |source| match Debris::find(url) {
             Some(debris) => TargetError::Pasted { input: input(), debris },
             None => TargetError::Url { input: input(), source },

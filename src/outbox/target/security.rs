@@ -17,7 +17,8 @@ pub(super) struct Security<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Disable,
-    /// Also `allow` and `prefer`: there is no fallback to plain text.
+    /// The URL has no mode, or has `allow` or `prefer`. These are treated alike, since TLS never falls back to plain
+    /// text.
     Unset,
     NoVerify,
     Require,
@@ -26,7 +27,8 @@ enum Mode {
 }
 
 impl<'a> Security<'a> {
-    /// `None`: no TLS. `ca_file`: that of `--outbox-ca`.
+    /// Derives the TLS settings from the URL and from `ca_file`, the value of `--outbox-ca`. Returns `None` if TLS is
+    /// not used.
     pub(super) fn of(
         parameters: &'a Parameters,
         hosts: &[Host],
@@ -36,27 +38,34 @@ impl<'a> Security<'a> {
         if file("sslcert").is_some() != file("sslkey").is_some() {
             return Err(UrlError::Identity);
         }
+
         let (name, mode) = mode(parameters)?;
         let verifies = verifies(parameters)?;
         if mode == Mode::Disable {
             return if ca_file.is_some() { Err(UrlError::CaWithoutTls(name)) } else { Ok(None) };
         }
+
         let is_asked_for = mode != Mode::Unset
             || ca_file.is_some()
             || file("sslrootcert").or(file("sslcert")).is_some()
             || parameters.get("channel_binding") == Some("require");
-        // PostgreSQL has none at a socket.
-        if !hosts.iter().any(|host| !host.is_socket() && (is_asked_for || host.is_remote())) {
+        // PostgreSQL doesn't support TLS on Unix sockets.
+        let needs_tls = |host: &Host| !host.is_socket() && (is_asked_for || host.is_remote());
+        if !hosts.iter().any(needs_tls) {
             return Ok(None);
         }
+
         // Where parameters disagree, the stricter one counts.
         let is_system = parameters.get("sslrootcert") == Some("system");
         let is_strict = is_system || verifies == Some(true) || mode == Mode::VerifyFull;
         let opts_out = !is_strict && mode != Mode::VerifyCa && (mode == Mode::NoVerify || verifies == Some(false));
-        // libpq's `require` skips the name, but only a file in the URL is one that libpq would use.
-        let wants_name = mode == Mode::Unset || mode == Mode::Require && ca_file.is_some();
-        let trust = match ca_file.cloned().or(file("sslrootcert").filter(|_| !is_system).map(Input::file)) {
-            Some(file) => Trust::File { file, checks_name: is_strict || wants_name && !opts_out },
+        // With `require` and a CA file in the URL, libpq doesn't check the host name. That exception doesn't extend to
+        // `--outbox-ca`, which libpq would not use.
+        let wants_name = mode == Mode::Unset || (mode == Mode::Require && ca_file.is_some());
+
+        let ca_in_url = if is_system { None } else { file("sslrootcert").map(Input::file) };
+        let trust = match ca_file.cloned().or(ca_in_url) {
+            Some(file) => Trust::File { file, checks_name: is_strict || (wants_name && !opts_out) },
             None if opts_out => Trust::Any,
             // Anybody can get a certificate from a public CA, so the name is always checked.
             None => Trust::System,
@@ -65,7 +74,7 @@ impl<'a> Security<'a> {
     }
 }
 
-/// The mode, and the parameter that it is from.
+/// Returns the name of the parameter that sets the TLS mode, and that mode.
 fn mode(parameters: &Parameters) -> Result<(&'static str, Mode), UrlError> {
     let name = if parameters.get("sslmode").is_some() { "sslmode" } else { "ssl" };
     let mode = match (name, parameters.get(name).unwrap_or("prefer").to_ascii_lowercase().as_str()) {
@@ -74,7 +83,7 @@ fn mode(parameters: &Parameters) -> Result<(&'static str, Mode), UrlError> {
         (_, "no-verify") => Mode::NoVerify,
         (_, "require") => Mode::Require,
         (_, "verify-ca") => Mode::VerifyCa,
-        // node-postgres and JDBC check the name then.
+        // With `ssl=true`, node-postgres and JDBC also check the host name.
         (_, "verify-full") | ("ssl", "true" | "1") => Mode::VerifyFull,
         ("ssl", _) => return Err(UrlError::Expected { name, expected: "true, false, or a value of sslmode" }),
         _ => {
@@ -82,9 +91,11 @@ fn mode(parameters: &Parameters) -> Result<(&'static str, Mode), UrlError> {
             return Err(UrlError::Expected { name, expected });
         }
     };
-    // With a factory that verifies nothing, JDBC's `ssl=true` only asks for TLS.
-    let is_only_on = parameters.get("ssl") == Some("true") && name == "ssl" && verifies(parameters)? == Some(false);
-    Ok((name, if is_only_on { Mode::Require } else { mode }))
+
+    // If the URL also turns verification off, as JDBC's `NonValidatingFactory` does, `ssl=true` only asks for
+    // encryption.
+    let only_encrypts = parameters.get("ssl") == Some("true") && name == "ssl" && verifies(parameters)? == Some(false);
+    Ok((name, if only_encrypts { Mode::Require } else { mode }))
 }
 
 /// Whether Prisma's or JDBC's own parameter asks for verification, or opts out of it.

@@ -54,6 +54,7 @@ fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
             assert_eq!(security.map(|security| security.trust), expected, "{rest}");
         }
     };
+
     check(None, "localhost 127.0.0.1?sslmode=prefer [::1] ?sslmode=require db?sslmode=disable db?ssl=false");
     check(
         Some(Trust::System),
@@ -67,6 +68,7 @@ fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
         "localhost?sslmode=no-verify db?ssl=no-verify db?sslmode=require&sslaccept=accept_invalid_certs
          db?ssl=true&sslfactory=org.postgresql.ssl.NonValidatingFactory",
     );
+
     for (checks_name, queries) in [
         (true, "& sslmode=prefer sslmode=verify-full ssl=true sslmode=require&sslaccept=strict"),
         (false, "sslmode=require sslmode=verify-ca ssl=require sslmode=no-verify"),
@@ -108,6 +110,7 @@ fn no_error_quotes_what_may_be_the_password() {
     ] {
         assert!(!error(url).contains("secret"), "{url}");
     }
+
     for url in ["postgres://u:1234/app", "postgres://u:a@secret?options=b@db/app"] {
         assert!(!read(url).expect(url).0.shows_hosts, "{url}");
     }

@@ -1,4 +1,4 @@
-//! From the text of a URL to its parameters. `tokio_postgres` knows too few of them to parse it.
+//! Parses a database URL into its parameters. The parser of `tokio_postgres` supports too few parameters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio_postgres::config::TargetSessionAttrs;
 use super::vocabulary::{Meaning, PASSED_ON, is_scheme};
 use crate::text;
 
-/// The least `connect_timeout`, as in libpq before version 17.
+/// The minimum `connect_timeout`, as in libpq before version 17.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// Why a URL can't be used. None quotes a value: after a typo, any may be a piece of the password.
+/// Why a URL can't be used. No error quotes a value, because after a typo any value may be part of the password.
 #[derive(Debug, Error)]
 pub(crate) enum UrlError {
     #[error("it must be one line such as postgresql://USER:PASSWORD@HOST:5432/DATABASE")]
@@ -30,7 +30,7 @@ pub(crate) enum UrlError {
          of that"
     )]
     UnnamedParameter(usize),
-    /// The text names the parameter.
+    /// `tokio_postgres` has rejected a value. Its message names the parameter.
     #[error("{0}")]
     Value(String),
     #[error("{name} must be {expected}")]
@@ -44,7 +44,8 @@ pub(crate) enum UrlError {
 /// The parts of a URL, by the names that libpq has for them.
 pub(super) struct Parameters {
     values: BTreeMap<&'static str, String>,
-    /// False if what looks like hosts and ports may be the user and the password.
+    /// Whether errors may name the hosts. False if what was parsed as a host and a port may really be the user and the
+    /// password.
     pub(super) shows_hosts: bool,
 }
 
@@ -54,6 +55,7 @@ impl Parameters {
         if !is_scheme(scheme) || rest.contains(char::is_control) {
             return Err(UrlError::Form);
         }
+
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, dbname) = rest.split_once('/').unwrap_or((rest, ""));
         let (credentials, addresses) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -62,18 +64,22 @@ impl Parameters {
         if dbname.contains('@') || ports.concat().contains(|letter: char| !letter.is_ascii_digit()) {
             return Err(UrlError::Encoding);
         }
-        let (host, port) = (hosts.join(","), ports.join(","));
+
+        let host = hosts.join(",");
+        let port = ports.join(",");
         let parts = [("user", user), ("password", password), ("host", &*host), ("port", &*port), ("dbname", dbname)];
         let mut values = BTreeMap::new();
         for (name, value) in parts.into_iter().chain(pairs(query)?).filter(|(_, value)| !value.is_empty()) {
             let value = percent_decode_str(value).decode_utf8().map_err(|_| UrlError::Encoding)?;
-            // Errors quote names and paths, the server's too.
-            let is_quoted = !["password", "options", "application_name"].contains(&name);
-            if is_quoted && value.to_ascii_lowercase().contains("password=") {
+            // After a wrong separator, the password ends up inside another value. Our errors and the database's could
+            // then reveal it, since they quote names and paths.
+            let may_appear_in_errors = !["password", "options", "application_name"].contains(&name);
+            if may_appear_in_errors && value.to_ascii_lowercase().contains("password=") {
                 return Err(UrlError::Separator);
             }
             values.insert(name, value.into_owned());
         }
+
         let shows_hosts = !query.contains('@') && values.contains_key("user");
         Ok(Self { values, shows_hosts })
     }
@@ -82,10 +88,10 @@ impl Parameters {
         self.values.get(name).map(String::as_str)
     }
 
-    /// What all hosts have in common.
+    /// Builds the connection settings that all hosts share.
     pub(super) fn config(&self) -> Result<Config, UrlError> {
         let value = |name| match (name, self.get(name)?) {
-            // As JDBC has them.
+            // Translate JDBC's values to libpq's.
             ("load_balance_hosts", "true") => Some("random"),
             ("load_balance_hosts", "false") => Some("disable"),
             (_, value) => Some(value),
@@ -93,26 +99,33 @@ impl Parameters {
         let pair = |name| Some(format!("{name}='{}' ", value(name)?.replace('\\', r"\\").replace('\'', r"\'")));
         let pairs: String = PASSED_ON.split_whitespace().filter_map(pair).collect();
         let mut config = pairs.parse::<Config>().map_err(|error| UrlError::Value(text::with_causes(&error)))?;
+
         if config.get_application_name().is_none() {
             config.application_name("repl");
         }
-        // Of several hosts, only the primary will do.
+        // The outbox deletes rows, so it needs the primary if there are several hosts.
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         Ok(config)
     }
 
-    /// `None` also for zero or less, with which libpq waits forever: then no finding would say why rows wait.
+    /// The value of `connect_timeout`, or `None` if it is missing or not positive. In those cases libpq waits forever,
+    /// but then no finding could say why rows are waiting.
     pub(super) fn timeout(&self) -> Result<Option<Duration>, UrlError> {
         let invalid = |_| UrlError::Expected { name: "connect_timeout", expected: "a whole number of seconds" };
         let seconds: i64 = self.get("connect_timeout").unwrap_or("0").trim().parse().map_err(invalid)?;
-        Ok((seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()).max(TIMEOUT_MIN)))
+        if seconds <= 0 {
+            return Ok(None);
+        }
+        Ok(Some(Duration::from_secs(seconds.unsigned_abs()).max(TIMEOUT_MIN)))
     }
 }
 
-/// The parameters after the `?` that are used.
+/// Parses a query string into names and values, leaving out the ignored parameters.
 fn pairs(query: &str) -> Result<Vec<(&'static str, &str)>, UrlError> {
     let all: Vec<_> = query.split('&').filter(|pair| !pair.is_empty()).collect();
-    let (mut used, mut is_after_password) = (Vec::new(), false);
+    let mut used = Vec::new();
+    let mut is_after_password = false;
+
     for (index, pair) in all.iter().enumerate() {
         // JDBC takes `ssl` without a value.
         let (name, value) =
@@ -125,7 +138,8 @@ fn pairs(query: &str) -> Result<Vec<(&'static str, &str)>, UrlError> {
             Meaning::Ignored => {}
             Meaning::Refused { name, advice } => return Err(UrlError::Parameter { name: name.to_owned(), advice }),
             Meaning::Unknown => {
-                // A password with a `?` goes on up to an `@`, and one with a `&` may go on to the end.
+                // Don't quote a name that may be part of an unescaped password. A password that contains `?` extends up
+                // to an `@`, and a `password` parameter that contains `&` may extend to the end of the URL.
                 let is_before_at = all.iter().skip(index).any(|pair| pair.contains('@'));
                 let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
                 if is_after_password || is_before_at || !is_word {

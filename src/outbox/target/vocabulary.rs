@@ -1,15 +1,17 @@
 //! The schemes and parameters that drivers and providers put into URLs.
 
-/// Those of libpq, Django and Ecto.
+/// The URL schemes that libpq, Django and Ecto accept.
 const SCHEMES: &str = "ecto pgsql postgis postgres postgresql psql timescale timescaledb timescalegis";
 
 /// Parameters that `tokio_postgres` understands as libpq does, and that are the same for all hosts.
 pub(super) const PASSED_ON: &str = "application_name channel_binding dbname keepalives keepalives_idle keepalives_interval \
     load_balance_hosts options password sslnegotiation user";
 
+/// Parameters that this module interprets itself.
 const INTERPRETED: &str =
     "connect_timeout host hostaddr port ssl sslaccept sslcert sslfactory sslkey sslmode sslrootcert";
 
+/// Other drivers' names for parameters, each with libpq's name.
 const ALIASES: [(&str, &str); 6] = [
     ("database", "dbname"),
     ("loginTimeout", "connect_timeout"),
@@ -19,7 +21,8 @@ const ALIASES: [(&str, &str); 6] = [
     ("username", "user"),
 ];
 
-/// Parameters for an application's pool, statements and session. None chooses the server, or makes a connection safer.
+/// Parameters that configure an application's pool, statements or session. They can be ignored, because they neither
+/// choose the server nor make the connection safer.
 const IGNORED: [&str; 9] = [
     // libpq
     "client_encoding fallback_application_name gssencmode keepalives_count krbsrvname sslcompression sslsni \
@@ -60,9 +63,9 @@ const REFUSED: [(&str, &str); 3] = [
     ),
 ];
 
-/// What a parameter means here.
+/// How the outbox treats a URL parameter.
 pub(super) enum Meaning {
-    /// With the name that libpq has for it, if it has one.
+    /// The parameter is used under this name, which is libpq's if libpq has the parameter.
     Used(&'static str),
     Ignored,
     Refused {
@@ -73,25 +76,29 @@ pub(super) enum Meaning {
 }
 
 impl Meaning {
-    /// Drivers spell one name in several ways: `sslmode`, `sslMode`, `ssl-mode`.
+    /// Looks up a parameter. Ignores case, `_` and `-`, since drivers spell the same name as `sslmode`, `sslMode` or
+    /// `ssl-mode`.
     pub(super) fn of(name: &str) -> Self {
         let letters = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
         let name = letters(name);
         let find = |names: &'static str| names.split_whitespace().find(|known| letters(known) == name);
         let alias = || ALIASES.into_iter().find_map(|(alias, name)| find(alias).and(Some(name)));
+
         if let Some(name) = find(PASSED_ON).or_else(|| find(INTERPRETED)).or_else(alias) {
             return Self::Used(name);
         }
         if IGNORED.into_iter().find_map(find).is_some() {
             return Self::Ignored;
         }
+
         let refused =
             REFUSED.into_iter().find_map(|(names, advice)| Some(Self::Refused { name: find(names)?, advice }));
         refused.unwrap_or(Self::Unknown)
     }
 }
 
-/// Also as JDBC and SQLAlchemy write it: `jdbc:postgresql`, `postgresql+asyncpg`.
+/// Whether a URL scheme denotes PostgreSQL. This includes JDBC's `jdbc:postgresql` and SQLAlchemy's
+/// `postgresql+asyncpg`.
 pub(super) fn is_scheme(scheme: &str) -> bool {
     let scheme = scheme.trim_start_matches("jdbc:").split('+').next().unwrap_or_default();
     SCHEMES.split_whitespace().any(|known| known.eq_ignore_ascii_case(scheme))
