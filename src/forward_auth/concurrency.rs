@@ -12,7 +12,7 @@ use super::lookup::RESPONSE_TIMEOUT;
 
 const CALLS_MIN: usize = 4;
 
-/// The limit at the start of a burst, which all nodes send before any of them has a response.
+/// The initial limit. In a burst, every node sends this many calls before any of them has a response.
 const CALLS_INITIAL: usize = 16;
 
 pub(super) const CALLS_MAX: usize = 64;
@@ -23,10 +23,11 @@ const DELAY_MAX: Duration = Duration::from_millis(500);
 /// Below this queueing delay, the limit doubles with each round of calls, as in the slow start of TCP.
 const DELAY_NEGLIGIBLE: Duration = Duration::from_millis(100);
 
-/// The limit is halved after this many signs of congestion in a row. A queue delays all calls, and a slow session only its own.
+/// The limit is halved after this many consecutive signs of congestion. One is not enough: it may come from a single
+/// slow session, whereas a queue delays all calls.
 const SIGNS_MAX: u32 = 3;
 
-/// The fastest call counts for one or two of these periods.
+/// The baseline is the lowest latency in the current and the previous period of this length.
 const BASELINE_PERIOD: Duration = Duration::from_secs(15);
 
 /// How a call has ended.
@@ -34,18 +35,19 @@ const BASELINE_PERIOD: Duration = Duration::from_secs(15);
 pub(super) enum Outcome {
     /// The application has identified a user.
     Identified,
-    /// It has given another response, which may take it much less time.
+    /// The application has responded without identifying a user, which may take much less time.
     Answered,
-    /// It has not responded, or with 429 or 5xx.
+    /// The application has not responded, or has responded with 429 or 5xx.
     Failed,
 }
 
 #[derive(Debug)]
 pub(super) struct AdaptiveLimit {
     calls: usize,
-    /// The timely responses since the limit last changed.
-    timely: usize,
-    signs: u32,
+    /// The number of timely responses since the limit last changed.
+    timely_responses: usize,
+    /// The number of consecutive calls that have shown congestion.
+    congestion_signs: u32,
     decreased_at: Instant,
     last_latency: Duration,
     /// How many calls in a row have failed, or had a noticeable queueing delay.
@@ -68,8 +70,8 @@ impl AdaptiveLimit {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             calls: CALLS_INITIAL,
-            timely: 0,
-            signs: 0,
+            timely_responses: 0,
+            congestion_signs: 0,
             decreased_at: now,
             last_latency: Duration::ZERO,
             delayed_calls: 0,
@@ -87,7 +89,7 @@ impl AdaptiveLimit {
         self.calls < CALLS_INITIAL && self.last_latency >= RESPONSE_TIMEOUT
     }
 
-    /// Whether the last calls have met a queue, even one that is too short to lower the limit.
+    /// Whether the application has queued the last calls, even if too briefly to lower the limit.
     pub(super) fn is_queueing(&self) -> bool {
         self.delayed_calls >= SIGNS_MAX
     }
@@ -104,18 +106,24 @@ impl AdaptiveLimit {
         self.delayed_calls = if is_delayed { self.delayed_calls.saturating_add(1) } else { 0 };
 
         if outcome != Outcome::Failed && delay <= DELAY_MAX {
-            (self.timely, self.signs) = (self.timely + 1, 0);
-            if delay <= DELAY_NEGLIGIBLE || self.timely >= self.calls {
-                (self.calls, self.timely) = (self.calls + 1, 0);
+            self.timely_responses += 1;
+            self.congestion_signs = 0;
+            if delay <= DELAY_NEGLIGIBLE || self.timely_responses >= self.calls {
+                self.calls += 1;
+                self.timely_responses = 0;
             }
-        // A call from before the last decrease says nothing about the current limit.
         } else if started >= self.decreased_at {
-            self.signs += 1;
-            if self.signs == SIGNS_MAX {
-                (self.calls, self.timely, self.signs, self.decreased_at) = (self.calls / 2, 0, 0, now);
+            // Only calls that began after the last decrease say something about the current limit.
+            self.congestion_signs += 1;
+            if self.congestion_signs == SIGNS_MAX {
+                self.calls /= 2;
+                self.timely_responses = 0;
+                self.congestion_signs = 0;
+                self.decreased_at = now;
             }
         }
-        // A limit that is not in use is not known to be safe.
+
+        // Keep the limit close to the demand, because a limit that is never reached is not known to be safe.
         self.calls = self.calls.clamp(CALLS_MIN, (2 * demand).clamp(CALLS_INITIAL, CALLS_MAX));
     }
 
@@ -162,12 +170,17 @@ mod tests {
     /// Simulates ten minutes in which nodes always have sessions to check. Returns the calls per second, and the longest latency
     /// after the first ten seconds.
     fn storm(nodes: usize, workers: usize, service_ms: u64) -> (usize, Duration) {
-        let (start, service) = (Instant::now(), Duration::from_millis(service_ms));
+        let start = Instant::now();
+        let service = Duration::from_millis(service_ms);
         let mut limits: Vec<_> = (0..nodes).map(|_| (AdaptiveLimit::new(start), 0)).collect();
         // The application was fast until now.
         limits.iter_mut().for_each(|(limit, _)| limit.record(start, start, Outcome::Identified, 1));
-        let (mut free_at, mut calls) = (VecDeque::from(vec![start; workers]), VecDeque::new());
-        let (mut now, mut answered, mut longest) = (start, 0, Duration::ZERO);
+
+        let mut free_at = VecDeque::from(vec![start; workers]);
+        let mut calls = VecDeque::new();
+        let mut now = start;
+        let mut answered = 0;
+        let mut longest = Duration::ZERO;
         while now - start < Duration::from_secs(600) {
             for (node, (limit, running)) in limits.iter_mut().enumerate() {
                 while *running < limit.get() {
@@ -177,8 +190,10 @@ mod tests {
                     *running += 1;
                 }
             }
+
             let (node, started, end) = calls.pop_front().expect("a call");
-            (now, answered) = (end, answered + 1);
+            now = end;
+            answered += 1;
             limits[node].1 -= 1;
             limits[node].0.record(started, now, Outcome::Identified, 1_000);
             if now - start > Duration::from_secs(10) {

@@ -25,7 +25,7 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this long without a turn, the rate is no longer known to be safe.
 const RATE_TTL: Duration = Duration::from_secs(3);
 
-/// The queue of deferred checks, which is that of tokio's fair mutex.
+/// The queue of deferred checks. Tokio's mutex is fair, so its waiters form the queue.
 #[derive(Debug)]
 pub(super) struct DeferredChecks(Mutex<Pace>);
 

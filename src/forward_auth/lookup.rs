@@ -21,7 +21,7 @@ pub(super) enum Attempt {
     Refresh,
 }
 
-/// Clones share their progress.
+/// A handle to a lookup. Clones refer to the same lookup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lookup(watch::Sender<Progress>);
 
@@ -46,7 +46,7 @@ impl Lookup {
         self.0.send_modify(|progress| _ = progress.started.get_or_insert_with(Instant::now));
     }
 
-    /// Whether the request that caused it has given up.
+    /// Whether the first call began so long ago that the request which caused it has timed out.
     pub(super) fn is_overdue(&self) -> bool {
         self.0.borrow().started.is_some_and(|started| started.elapsed() >= RESPONSE_TIMEOUT)
     }
@@ -76,11 +76,9 @@ impl Lookup {
     pub(super) async fn answer(&self) -> Option<Answer> {
         let mut changes = self.0.subscribe();
         changes.wait_for(|progress| progress.started.is_some() || progress.answer.is_some()).await.ok()?;
-        timeout(RESPONSE_TIMEOUT, changes.wait_for(|progress| progress.answer.is_some()))
-            .await
-            .ok()?
-            .ok()?
-            .answer
-            .clone()
+
+        let finished = changes.wait_for(|progress| progress.answer.is_some());
+        let progress = timeout(RESPONSE_TIMEOUT, finished).await.ok()?.ok()?;
+        progress.answer.clone()
     }
 }

@@ -5,10 +5,11 @@
 //! or as long as its `Cache-Control` allows.
 //!
 //! - The cache key covers the credentials and the site: users never share a response.
-//! - Requests with the same key wait for one call. Only the first gets its `Set-Cookie`: strangers may send equal cookies.
+//! - Requests with the same key share one call. Only the request that caused the call gets its `Set-Cookie`, because
+//!   different visitors may send identical cookies.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
 //! - A response that isn't cached serves no later request, except for the next [polls] of the same series.
-//! - Before a request is rejected on a response that it has not caused, that response is [refreshed](refresh).
+//! - Before a request is rejected because of a cached or shared response, that response is [refreshed](refresh).
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
 mod concurrency;
@@ -44,7 +45,7 @@ use crate::domain::{OriginPattern, Timestamp};
 use crate::proxy::{self, RequestError};
 use crate::text::{self, SecretUrl, TextError};
 
-/// When a call is abandoned. It is also the default worker timeout of Gunicorn.
+/// A call is abandoned after this long. The value matches Gunicorn's default worker timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bounds the memory of running and queued calls, since anyone can send made-up cookies. Load is shed by the [`permits`].
@@ -61,9 +62,9 @@ type CallResult = Result<Arc<Cached>, CallError>;
 /// The application can't say who the user is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unavailable {
-    /// It was not asked, since too many other sessions are waiting.
+    /// The application was not asked, because too many other sessions are waiting.
     Overloaded,
-    /// It accepts no connection, so it fails for all sessions.
+    /// The application accepts no connections, so calls fail for all sessions.
     Unreachable,
     Failed,
 }
@@ -115,11 +116,11 @@ pub struct ForwardAuth {
     state: Mutex<State>,
 }
 
-/// What the application is asked about one request.
+/// The headers with which the application is asked to identify the sender of a request, and their cache keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     key: Fingerprint,
-    /// For a continued poll, the key of its session, series and topics.
+    /// If the request continues a series of polls, a hash of its session, series and topics.
     poll_key: Option<Fingerprint>,
     headers: HeaderMap,
     /// When the request arrived.
@@ -132,7 +133,7 @@ pub(crate) struct Identity {
     pub(crate) user: AuthResult,
     /// The cookies to set in the user's browser.
     pub(crate) cookies: Vec<HeaderValue>,
-    /// Whether it comes from a call that this very request has caused.
+    /// Whether this request caused the call, rather than using a cached or shared response.
     pub(crate) is_fresh: bool,
 }
 
@@ -147,14 +148,16 @@ impl Identity {
 struct Cached {
     /// `None` if nobody is signed in. Such a response only displaces an earlier one, and serves no later request.
     user: Option<Arc<Credential>>,
+    /// The response may be reused until this time.
     until: Timestamp,
-    /// When its call began.
+    /// When the call that returned this response began.
     began: Instant,
 }
 
 impl Cached {
     fn valid_user(&self) -> Option<Arc<Credential>> {
-        self.user.clone().filter(|_| self.until > Timestamp::now())
+        let user = self.user.as_ref()?;
+        if self.until > Timestamp::now() { Some(Arc::clone(user)) } else { None }
     }
 }
 
@@ -162,9 +165,11 @@ impl Cached {
 struct State {
     pending: HashMap<Fingerprint, Lookup>,
     refreshes: HashMap<Fingerprint, Refresh>,
-    /// The last call that got no response, since a user was identified in time.
+    /// The time and error of the last call that failed, timed out or was shed. Cleared when a call identifies a user in
+    /// time.
     outage: Option<(Instant, String)>,
-    /// The last response that couldn't be used. It may concern only some users, so others who sign in don't clear it.
+    /// The time and error of the last invalid response. Successful calls don't clear it, since it may affect only some
+    /// users.
     invalid: Option<(Instant, String)>,
 }
 
@@ -213,19 +218,21 @@ impl ForwardAuth {
     /// the request continues, if it is a poll.
     pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>, poll_series: Option<&str>) -> Session {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
-        let client = arrival.client.filter(|_| !site.is_empty()).and_then(|ip| ip.to_string().parse().ok());
+        let client = if site.is_empty() { None } else { arrival.client.and_then(|ip| ip.to_string().parse().ok()) };
         headers.extend(site);
+
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let text: String = lines.collect();
         let key = Fingerprint::of(&text);
         let poll_key = poll_series.map(|series| Fingerprint::of(&format!("{text}\n{series}")));
 
+        // The client's address is added last, so that it isn't part of the keys.
         headers.extend(client.map(|client: HeaderValue| (HeaderName::from_static("x-forwarded-for"), client)));
         Session { key, poll_key, headers, arrived: Instant::now() }
     }
 
-    /// Identifies a session, if possible by a cached response that wasn't revoked. `will_retry`: the client retries automatically
-    /// if the application isn't asked now.
+    /// Identifies a session, if possible from a cached response that wasn't revoked. `will_retry` says whether the
+    /// client retries automatically if its call is shed.
     pub(crate) async fn identify(
         self: &Arc<Self>,
         session: &Session,
@@ -234,11 +241,14 @@ impl ForwardAuth {
     ) -> Identity {
         let key = session.key;
         let (lookup, own_attempt) = {
-            // Under the lock, or a call could end between the cache lookup and that of `pending`, and be made again.
+            // Read the cache under the lock. Otherwise, a call could finish between the checks of the cache and of
+            // `pending`, and would be repeated.
             let mut state = self.lock();
             let latest = self.cache.get(key);
             let cached = latest.as_deref().and_then(Cached::valid_user);
-            if let Some(user) = cached.filter(|user| !is_revoked(&user.principal)) {
+            if let Some(user) = cached
+                && !is_revoked(&user.principal)
+            {
                 return Identity::without_call(Ok(Some(user)));
             }
             if let Some(poll_key) = session.poll_key
@@ -256,8 +266,9 @@ impl ForwardAuth {
                 None => (state.pending.entry(key).or_default().clone(), Some(Attempt::First)),
             }
         };
+
         if let Some(attempt) = own_attempt {
-            // In its own task, since the request may be dropped.
+            // The call runs in its own task, so that it continues if this request is dropped.
             tokio::spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
         }
         self.wait_for(session, &lookup, own_attempt).await
@@ -277,7 +288,7 @@ impl ForwardAuth {
         Errors { outage: recent(&state.outage), invalid: recent(&state.invalid) }
     }
 
-    /// `own_attempt` is the call that the waiting request has caused, if any.
+    /// Waits for the result of a lookup. `own_attempt` is the call that the waiting request has caused, if any.
     async fn wait_for(&self, session: &Session, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
         match lookup.answer().await {
             Some(Answer { attempt, user, cookies }) if own_attempt == Some(attempt) => {
@@ -315,11 +326,14 @@ impl ForwardAuth {
             }
             None => Err(CallError::Overloaded),
         };
+
         let mut state = self.lock();
         // If the application is too busy for a hedged call, the first may still succeed.
-        if lookup.is_finished() || matches!(attempt, Attempt::Hedged(_)) && outcome(&result) == Outcome::Failed {
+        let is_failed_hedge = matches!(attempt, Attempt::Hedged(_)) && outcome(&result) == Outcome::Failed;
+        if lookup.is_finished() || is_failed_hedge {
             return;
         }
+
         if attempt != Attempt::Refresh {
             state.pending.remove(&key);
         }
@@ -327,44 +341,53 @@ impl ForwardAuth {
             Ok(response) => {
                 self.store(key, response);
                 // Calls may still fail for signed-in users, even if they succeed for guests.
-                state.outage.take_if(|_| response.user.is_some() && !lookup.is_overdue());
+                if response.user.is_some() && !lookup.is_overdue() {
+                    state.outage = None;
+                }
             }
             Err(error) => {
                 let kind = if error.is_outage() { &mut state.outage } else { &mut state.invalid };
                 *kind = Some((Instant::now(), text::with_causes(error)));
             }
         }
+
         let user = result.map(|response| response.user.clone());
         lookup.finish(Answer { attempt, user: user.map_err(|error| error.for_request()), cookies });
     }
 
-    /// Calls for one session may overlap, and a slow response must not undo a later sign-out. Call it while the state is locked.
+    /// Caches a response, unless that of a later call is already cached: calls for one session may overlap, and a slow
+    /// response must not undo a later sign-out. The caller must hold the state's lock.
     fn store(&self, key: Fingerprint, response: &Arc<Cached>) {
-        let is_stored = match self.cache.get(key) {
+        let should_store = match self.cache.get(key) {
             Some(cached) => cached.began <= response.began,
             None => response.user.is_some(),
         };
-        if is_stored {
+        if should_store {
             self.cache.insert(key, response);
         }
     }
 
-    /// Adds to `cookies` whatever the result: the application may have replaced the session before it failed.
+    /// Calls the auth URL. The response's cookies are added to `cookies` even if the result is an error, because the
+    /// application may have replaced the session before it failed.
     async fn call(&self, headers: HeaderMap, cookies: &mut Vec<HeaderValue>) -> CallResult {
         let client = self.client.get_or_try_init(async || self.build_client()).await?;
-        // Before the call, so that a revocation during it covers the response.
+        // Take the time before the call, so that a revocation during the call applies to its response.
         let asked_at = Timestamp::now();
         let began = Instant::now();
-        // So that frameworks answer 401, and don't take the URL for the last page that the user has visited.
+
+        // With these headers, frameworks respond with 401, and don't remember the URL as the last page that the user
+        // visited.
         let request = client
             .get(self.url.expose().clone())
             .header(ACCEPT, "application/json")
             .header("x-requested-with", "XMLHttpRequest");
         let response = request.headers(headers).send().await.map_err(RequestError::from)?;
+
         cookies.extend(response.headers().get_all(SET_COOKIE).iter().cloned());
         if !response::has_claims(response.status(), response.headers(), self.url.expose())? {
             return Ok(Arc::new(Cached { user: None, until: asked_at, began }));
         }
+
         let fresh_until = response::max_age(response.headers()).map_or(Timestamp::MAX, |age| asked_at.plus(age));
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
         let user = self.verifier.accept_session(text::strip_bom(&body)?, asked_at, Timestamp::now())?;
@@ -372,7 +395,7 @@ impl ForwardAuth {
         Ok(Arc::new(Cached { user: user.map(Arc::new), until: fresh_until.min(expires_at), began }))
     }
 
-    /// Neither a redirect nor a proxy may get to see a session.
+    /// Builds a client that reveals session cookies neither to the target of a redirect nor to a proxy.
     fn build_client(&self) -> Result<Client, RequestError> {
         let builder = proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none());
         Ok(builder.connect_timeout(RESPONSE_TIMEOUT).timeout(CALL_TIMEOUT).build()?)

@@ -1,7 +1,8 @@
 //! Permits for calls to the application. All calls share a fixed limit, and the calls for streams also share an [`AdaptiveLimit`].
 //!
-//! Overdue calls are either in the application's queue or lost, for example with one of its servers. A later call shows which: if
-//! that is answered in time, the calls that it has overtaken give up their permits. So one *probe* may start when all calls are overdue.
+//! An overdue call is either still in the application's queue, or lost, for example because a server crashed. To find
+//! out which, one extra call may start as a *probe* when all calls are overdue. If a later call identifies a user in
+//! time, the overdue calls that it has overtaken count as lost, and release their permits.
 //!
 //! Load is shed by the time that calls wait, as in CoDel. The queue absorbs a burst for [`QUEUE_TIMEOUT`]. Once a call has waited
 //! that long in vain, the queue is *standing*: a longer queue wouldn't get more sessions checked. Streams then wait only briefly,
@@ -29,7 +30,7 @@ const STANDING_QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Permits {
     all: Pool,
-    /// Its size follows `limit`.
+    /// The pool whose size follows the adaptive `limit`.
     adaptive: Pool,
     limit: Mutex<AdaptiveLimit>,
     /// The start of the last call that has identified a user in time.
@@ -48,10 +49,9 @@ impl Permits {
     pub(super) fn new() -> Self {
         let now = Instant::now();
         let limit = AdaptiveLimit::new(now);
-        let (all, adaptive) = (Pool::new(CALLS_MAX), Pool::new(limit.get()));
         Self {
-            all,
-            adaptive,
+            all: Pool::new(CALLS_MAX),
+            adaptive: Pool::new(limit.get()),
             limit: limit.into(),
             timely_call: watch::Sender::new(now),
             is_queue_standing: AtomicBool::new(false),
@@ -66,7 +66,7 @@ impl Permits {
     /// Whether another call would delay neither other calls nor the application's own pages.
     pub(super) fn allows_deferred_call(&self) -> bool {
         // If no call is running, only a new one can show that the application's queue has drained.
-        self.all.is_unused() || self.has_spare() && !self.limit.lock().is_queueing()
+        self.all.is_unused() || (self.has_spare() && !self.limit.lock().is_queueing())
     }
 
     /// Waits for a permit. Returns `None` if the call is shed.
@@ -85,8 +85,9 @@ impl Permits {
         permit
     }
 
-    /// `will_retry`: the client retries automatically. Any other request would fail at the adaptive limit, so that limit applies to
-    /// it only while the application is too slow for the request anyway.
+    /// Waits for a permit. The adaptive limit applies to clients that retry automatically (`will_retry`). Other
+    /// requests would fail for good at that limit, so it applies to them only while the application is too slow for
+    /// them anyway.
     async fn acquire(&self, will_retry: bool) -> Permit<'_> {
         let is_adaptive = will_retry || self.limit.lock().is_overloaded();
         let adaptive = if is_adaptive { Some(self.adaptive.acquire().await) } else { None };
@@ -98,9 +99,11 @@ impl Permits {
 impl Permit<'_> {
     /// Runs a call. Returns its result, and the permit unless the call was overtaken.
     pub(super) async fn hold_during<T>(self, call: impl Future<Output = T>) -> (T, Option<Self>) {
-        let (mut call, mut timely_call) = (pin!(call), self.permits.timely_call.subscribe());
+        let mut call = pin!(call);
+        let mut timely_call = self.permits.timely_call.subscribe();
         let overdue_at = self.acquired + RESPONSE_TIMEOUT;
         let overtaken = async { drop(timely_call.wait_for(|started| *started >= overdue_at).await) };
+
         tokio::select! {
             result = &mut call => return (result, Some(self)),
             () = overtaken => drop(self),
@@ -113,6 +116,7 @@ impl Permit<'_> {
         let mut limit = self.permits.limit.lock();
         limit.record(self.acquired, Instant::now(), outcome, demand);
         self.permits.adaptive.resize(limit.get());
+
         if outcome == Outcome::Identified && self.acquired.elapsed() < RESPONSE_TIMEOUT {
             self.permits.timely_call.send_replace(self.acquired);
         }

@@ -20,7 +20,7 @@ pub(super) struct PollResults(Cache<PollResult>);
 pub(super) struct PollResult {
     /// `None` if nobody is signed in.
     pub(super) user: Option<Arc<Credential>>,
-    /// When the poll arrived that has caused the call.
+    /// The arrival time of the poll that caused the call.
     asked: Instant,
 }
 
@@ -53,7 +53,7 @@ impl PollResults {
 }
 
 impl PollResult {
-    /// Whether somebody has signed in or out since.
+    /// Whether `response` shows that somebody has signed in or out since this result was requested.
     fn is_contradicted_by(&self, response: &Cached) -> bool {
         let [before, now] =
             [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.principal.bearer.subject));

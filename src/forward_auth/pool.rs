@@ -60,7 +60,8 @@ impl Pool {
         let mut state = self.state.lock();
         let is_probe = self.free.available_permits() == 0 && state.last_acquired.elapsed() >= RESPONSE_TIMEOUT;
         if is_probe {
-            (state.slots, state.last_acquired) = (state.slots + 1, Instant::now());
+            state.slots += 1;
+            state.last_acquired = Instant::now();
         }
         is_probe
     }

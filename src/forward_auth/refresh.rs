@@ -40,7 +40,10 @@ impl ForwardAuth {
         let due = match state.refreshes.get_mut(&session.key) {
             Some(refresh) if refresh.due >= session.arrived => {
                 refresh.waiting += 1;
-                return (refresh.waiting <= WAITING_MAX).then(|| (refresh.lookup.clone(), None));
+                if refresh.waiting > WAITING_MAX {
+                    return None;
+                }
+                return Some((refresh.lookup.clone(), None));
             }
             Some(previous) => Instant::now().max(previous.due + INTERVAL),
             None if is_full => return None,

@@ -34,25 +34,28 @@ pub(super) fn has_claims(status: StatusCode, headers: &HeaderMap, url: &Url) -> 
         _ if status.is_redirection() => {
             let to = headers.get(LOCATION).and_then(|to| url.join(to.to_str().ok()?).ok());
             let to = to.ok_or(StatusError::Unexpected(status))?;
+
             let is_permanent = matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
-            if is_permanent || to.path().trim_end_matches('/') == url.path().trim_end_matches('/') {
+            let has_same_path = to.path().trim_end_matches('/') == url.path().trim_end_matches('/');
+            if is_permanent || has_same_path {
                 return Err(StatusError::Moved { status, to: SecretUrl::new(to.into()) });
             }
-            // To the login page.
+
+            // A temporary redirect to another path is taken to lead to the login page.
             Ok(false)
         }
         _ => Err(StatusError::Unexpected(status)),
     }
 }
 
-/// How long `Cache-Control` allows a response to be reused, if it says (RFC 9111, section 5.2.2).
+/// How long `Cache-Control` allows a response to be reused, or `None` if it sets no limit (RFC 9111, section 5.2.2).
 pub(super) fn max_age(headers: &HeaderMap) -> Option<Duration> {
     let lines = headers.get_all(CACHE_CONTROL).iter().filter_map(|line| line.to_str().ok());
     let limit = |directive: &str| {
         let (name, seconds) = directive.split_once('=').unwrap_or((directive, ""));
         match name.trim().to_ascii_lowercase().as_str() {
             "no-store" => Some(0),
-            // With a value, it only concerns the headers that it names.
+            // If `no-cache` has a value, it only applies to the headers that the value lists.
             "no-cache" if seconds.is_empty() => Some(0),
             "max-age" | "s-maxage" => Some(seconds.trim().trim_matches('"').parse().unwrap_or(0)),
             _ => None,

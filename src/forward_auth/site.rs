@@ -17,36 +17,41 @@ const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival<'a> {
     pub(crate) headers: &'a HeaderMap,
-    /// Its `Host` or `:authority`.
+    /// The request's `Host` or `:authority`.
     pub(crate) host: Option<&'a str>,
     pub(crate) client: Option<IpAddr>,
     pub(crate) is_from_trusted_proxy: bool,
 }
 
-/// The headers that name the site. None if neither the settings nor a trusted proxy know it.
+/// The headers that name the site. The result is empty if neither the settings nor a trusted proxy name one.
 pub(super) fn headers(sites: &[OriginPattern], auth_url: &Url, arrival: Arrival<'_>) -> HeaderMap {
     let proxied = arrival.named_by_proxy();
     let site = if sites.is_empty() { proxied } else { choose(sites, arrival, proxied.as_ref()) };
     let mut headers = HeaderMap::new();
     let Some(site) = site else { return headers };
+
     let host = &site[url::Position::BeforeHost..url::Position::AfterPort];
     let port = site.port_or_known_default().unwrap_or_default().to_string();
     let mut named = vec![(X_FORWARDED_HOST, host), (X_FORWARDED_PROTO, site.scheme()), ("x-forwarded-port", &port)];
-    // An https URL is likely to lead through a proxy that routes by `Host`, and to send the broker's own back here.
+    // An https auth URL probably leads through a proxy that routes by `Host`. Unless the site is configured, `host` may
+    // be the broker's own, and the proxy would route the call back to the broker.
     if !sites.is_empty() || auth_url.scheme() == "http" {
         named.push((HOST.as_str(), host));
     }
+
     for (name, value) in named {
         headers.extend(HeaderValue::from_str(value).ok().map(|value| (name.parse().ok(), value)));
     }
     headers
 }
 
-/// The site of the page, else the one that the request was sent to, else the first.
+/// Chooses among the configured sites. Prefers the page's origin, then the site that the request was sent to, and then
+/// the first site without a wildcard.
 fn choose(sites: &[OriginPattern], arrival: Arrival<'_>, proxied: Option<&Url>) -> Option<Url> {
     let page = arrival.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).map(str::to_owned);
     let proxied = proxied.map(|site| site.origin().ascii_serialization());
     let direct = arrival.host.into_iter().flat_map(|host| [format!("https://{host}"), format!("http://{host}")]);
+
     let mut named = page.into_iter().chain(proxied).chain(direct);
     let named = named.find(|origin| sites.iter().any(|site| site.matches(origin)));
     let first = sites.iter().find(|site| !site.is_wildcard()).map(OriginPattern::as_str);
@@ -54,18 +59,34 @@ fn choose(sites: &[OriginPattern], arrival: Arrival<'_>, proxied: Option<&Url>) 
 }
 
 impl Arrival<'_> {
+    /// The site that the proxy has received the request at. `None` unless the proxy is trusted.
     fn named_by_proxy(self) -> Option<Url> {
-        // The last entry is that of the nearest proxy.
-        let last =
-            |name| Some(self.headers.get_all(name).iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim());
-        let scheme = last(X_FORWARDED_PROTO).filter(|scheme| matches!(*scheme, "http" | "https"));
-        let scheme = scheme.filter(|_| self.is_from_trusted_proxy)?;
-        let site =
-            |host: &str| Url::parse(&format!("{scheme}://{host}")).ok().filter(|_| !host.contains(['/', '\\', '@']));
-        // A proxy that keeps `Host` may pass on a client's `X-Forwarded-Host`. One that doesn't has put this node's address there.
-        let has_name = |site: &Url| matches!(site.host(), Some(Host::Domain(name)) if name != "localhost");
-        let kept = self.host.and_then(site);
-        kept.clone().filter(has_name).or_else(|| site(last(X_FORWARDED_HOST)?)).or(kept)
+        if !self.is_from_trusted_proxy {
+            return None;
+        }
+
+        let scheme = self.last_entry(X_FORWARDED_PROTO).filter(|scheme| matches!(*scheme, "http" | "https"))?;
+        let parse_site = |host: &str| {
+            if host.contains(['/', '\\', '@']) {
+                return None;
+            }
+            Url::parse(&format!("{scheme}://{host}")).ok()
+        };
+
+        // A proxy that preserves `Host` may pass on a forged `X-Forwarded-Host`, so a domain name in `Host` takes
+        // precedence. A proxy that doesn't preserve `Host` sets it to this node's address.
+        let from_host = self.host.and_then(parse_site);
+        let has_domain = |site: &Url| matches!(site.host(), Some(Host::Domain(name)) if name != "localhost");
+        if from_host.as_ref().is_some_and(has_domain) {
+            return from_host;
+        }
+        self.last_entry(X_FORWARDED_HOST).and_then(parse_site).or(from_host)
+    }
+
+    /// The last entry of a comma-separated header, which is the one that the nearest proxy has added.
+    fn last_entry(&self, name: &str) -> Option<&str> {
+        let line = self.headers.get_all(name).iter().next_back()?.to_str().ok()?;
+        line.rsplit(',').next().map(str::trim)
     }
 }
 
@@ -73,7 +94,7 @@ impl Arrival<'_> {
 mod tests {
     use super::*;
 
-    /// `Host` and the forwarded scheme, host and port.
+    /// Returns what the application receives: `Host`, and the forwarded scheme, host and port.
     fn check(sites: &[&str], auth_url: &str, is_from_trusted_proxy: bool, sent: &[(&'static str, &str)]) -> String {
         let sites: Vec<_> = sites.iter().map(|site| OriginPattern::parse(site).expect("a site")).collect();
         let sent: HeaderMap =
