@@ -34,7 +34,7 @@ pub enum ClaimError {
     Audience,
     #[error("the token's `iss` is not trusted")]
     Issuer,
-    /// In `sub` or `jti`.
+    /// The `sub` or the `jti` is not a valid identifier.
     #[error(
         "the token's `{claim}` is empty, longer than {} bytes, or has a control character",
         TokenIdentity::NAME_BYTES_MAX
@@ -43,7 +43,7 @@ pub enum ClaimError {
     /// The subject can't be inserted into a pattern.
     #[error("a pattern of the token has {SUBJECT}, but its `sub` is missing or contains `:` or `*`")]
     Subject,
-    /// Never returned: what doesn't fit is left out.
+    /// Never returned, because oversized data is trimmed instead.
     #[error("the token's `repl.data` is larger than {} bytes, or nested too deeply", MemberData::LEN_BYTES_MAX)]
     Data,
     #[error("`{pattern}` in the token is not a pattern: {source}")]
@@ -89,7 +89,7 @@ pub(super) struct Claims {
     pub(super) iat: Option<NumericDate>,
     iss: Option<String>,
     sub: Option<String>,
-    /// Whether it has a `sub`, or the claim that takes its place.
+    /// Whether the token has a `sub`, or the claim that is configured to name the user.
     is_personal: bool,
     jti: Option<String>,
     aud: Option<Audience>,
@@ -112,7 +112,7 @@ struct RightsClaim {
 }
 
 impl Claims {
-    /// `subject`: the claim that names the user.
+    /// Parses the known claims. `subject` is the name of the claim that identifies the user.
     pub(super) fn read(raw: &RawClaims, subject: &str) -> Result<Self, BadClaim> {
         let name = |claim| Ok(raw.get(claim)?.map(|Name(name)| name));
         Ok(Self {
@@ -123,7 +123,7 @@ impl Claims {
             sub: name(subject)?,
             is_personal: [subject, "sub"].into_iter().any(|claim| !matches!(name(claim), Ok(None))),
             jti: name("jti")?,
-            // The access tokens of Amazon Cognito only name the application that they were issued to.
+            // Amazon Cognito's access tokens have no `aud`, and name the application in `client_id` instead.
             aud: raw.get("aud")?.or_else(|| raw.get("client_id").ok().flatten().map(Audience::One)),
             repl: raw.object("repl")?.unwrap_or_default(),
         })
@@ -135,10 +135,11 @@ impl Claims {
 
     /// The subject, unless the token has another issuer or audience.
     pub(super) fn into_subject(self, policy: &TokenPolicy) -> Option<String> {
-        self.check_parties(policy).ok().and(self.sub)
+        self.check_audience_and_issuer(policy).ok()?;
+        self.sub
     }
 
-    fn check_parties(&self, policy: &TokenPolicy) -> Result<(), ClaimError> {
+    fn check_audience_and_issuer(&self, policy: &TokenPolicy) -> Result<(), ClaimError> {
         if let Some(required) = &policy.audience
             && !self.aud.as_ref().is_some_and(|audience| audience.includes(required))
         {
@@ -153,15 +154,18 @@ impl Claims {
     /// Checks the claims, and returns what they allow.
     pub(super) fn accept(self, policy: &TokenPolicy, now: Timestamp) -> Result<Credential, ClaimError> {
         let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
-        self.check_parties(policy)?;
+        self.check_audience_and_issuer(policy)?;
         check_names(self.sub.as_deref(), self.jti.as_deref())?;
+
         let mut rights = self.repl.rights(self.sub.as_deref())?;
         // An inbox is a user's topic for direct messages.
-        let implied = (policy.inboxes && self.sub.is_some()).then_some(rights.publish.len());
-        if implied.is_some() {
+        let mut inbox_right_index = None;
+        if policy.inboxes && self.sub.is_some() {
+            inbox_right_index = Some(rights.publish.len());
             rights.publish.extend(pattern("inbox:*", None));
             rights.subscribe.extend(pattern("inbox:{sub}", self.sub.as_deref()));
         }
+
         let principal = Arc::new(Principal {
             rights,
             data: self.repl.data(),
@@ -174,18 +178,25 @@ impl Claims {
             },
             expires_at: Some(expires_at),
         });
-        let (is_service, is_personal, may_lift) = (self.repl.service, self.is_personal, self.repl.lift);
-        Ok(Credential { principal, is_service, is_personal, may_lift, key: None, implied })
+        Ok(Credential {
+            principal,
+            is_service: self.repl.service,
+            is_personal: self.is_personal,
+            may_lift: self.repl.lift,
+            key: None,
+            inbox_right_index,
+        })
     }
 }
 
 impl UnsignedToken {
-    /// Checks the claims that every node refuses, whatever its settings are.
+    /// Checks for claims that every node would refuse, regardless of its settings.
     pub(crate) fn check(&self) -> Result<(), ClaimError> {
         check_names(self.subject.as_deref(), self.token.as_deref())?;
         if self.expires_at.as_millis() / 1_000 <= self.issued_at.as_millis() / 1_000 {
             return Err(ClaimError::Expired);
         }
+
         let mut patterns = [&self.publish, &self.subscribe, &self.manage, &self.presence].into_iter().flatten();
         patterns.try_for_each(|template| pattern(template.as_str(), self.subject.as_deref()).map(drop))
     }
@@ -203,7 +214,8 @@ impl RightsClaim {
         })
     }
 
-    /// Data that is too large is [trimmed](MemberData::trimmed): it must not cost the user their token.
+    /// The user's presence data. Oversized data is [trimmed](MemberData::trimmed), so that it doesn't invalidate the
+    /// token.
     fn data(&self) -> Option<MemberData> {
         let raw = self.data.as_ref()?;
         let fitting = |json: &str| MemberData::new(JsonText::parse(json).ok()?).ok();
@@ -233,6 +245,7 @@ pub(super) fn check_times(
     if nbf.is_some_and(|NumericDate(not_before)| not_before > now.plus(LEEWAY)) {
         return Err(ClaimError::NotYet);
     }
+
     let NumericDate(expires_at) = exp.ok_or(ClaimError::NoExpiry)?;
     if expires_at <= now {
         return Err(ClaimError::Expired);
@@ -243,16 +256,20 @@ pub(super) fn check_times(
     Ok(expires_at)
 }
 
-/// An `iat` far in the future, as one in milliseconds is, counts as none: no revocation would cover the token.
+/// Returns `iat`, unless it is far in the future, for example because it is in milliseconds. Such a value must be
+/// ignored, or no revocation would apply to the token.
 pub(super) fn issue_time(iat: Timestamp, max_lifetime: Duration, now: Timestamp) -> Option<Timestamp> {
-    (iat <= now.plus(max_lifetime).plus(LEEWAY)).then_some(iat)
+    if iat <= now.plus(max_lifetime).plus(LEEWAY) { Some(iat) } else { None }
 }
 
 /// Parses a token's topic pattern. Users may choose their subject, so it must not add a wildcard or a level.
 fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
     let mut replaced = text.to_owned();
     if text.contains(SUBJECT) {
-        let subject = subject.filter(|subject| !subject.contains([':', '*'])).ok_or(ClaimError::Subject)?;
+        let subject = subject.ok_or(ClaimError::Subject)?;
+        if subject.contains([':', '*']) {
+            return Err(ClaimError::Subject);
+        }
         replaced = text.replace(SUBJECT, subject);
     }
     Pattern::parse(&replaced).map_err(|source| ClaimError::Pattern { pattern: text.to_owned(), source })

@@ -21,7 +21,8 @@ pub(crate) const AUTHORIZATION_DETAILS_TYPE: &str = "https://mercure.rocks/autho
 pub(crate) struct HubPolicy {
     /// Accepted `iss` values for 1.x tokens. Not checked if empty.
     pub(crate) issuers: Vec<String>,
-    /// The public URLs of the hub, one of which a 1.x token must name. If empty, it must name that of its request.
+    /// The public URLs of the hub, one of which must be in a 1.x token's `aud`. If empty, `aud` must include the hub
+    /// URL of the request.
     pub(crate) urls: Vec<HubUrl>,
     /// Whether tokens may exceed the maximum lifetime, and 0.x tokens may omit `exp`.
     pub(crate) legacy_tokens: bool,
@@ -47,7 +48,8 @@ pub(crate) enum HubTokenError {
 }
 
 impl HubTokenError {
-    /// Whether the token's signature is valid, and it wasn't refused for being meant for others.
+    /// Whether the error shows that the token was meant for this hub: its signature is valid, and it wasn't refused for
+    /// its issuer or audience.
     pub(crate) fn is_for_this_hub(&self) -> bool {
         !matches!(self, Self::Token(_) | Self::Audience(_))
     }
@@ -98,13 +100,13 @@ impl Grants {
         !self.publish.is_empty()
     }
 
-    /// The scope of its idempotency keys and ids. `None` if it may publish everything.
+    /// The scope of the holder's idempotency keys and update ids. `None` if the holder may publish to every topic.
     pub(crate) fn key_scope(&self) -> Option<KeyScope> {
         let selectors = || self.publish.iter().map(Selector::as_str);
-        selectors().all(|text| text != "*").then(|| KeyScope::of_rights(selectors()))
+        if selectors().any(|text| text == "*") { None } else { Some(KeyScope::of_rights(selectors())) }
     }
 
-    /// The topics whose private updates it may read.
+    /// The topics whose private updates the holder may read.
     pub(crate) fn readable(&self) -> impl Iterator<Item = &Selector> {
         self.subscribe.iter().flat_map(|grant| &grant.selectors)
     }
@@ -131,19 +133,19 @@ pub(super) struct HubClaims {
     #[serde(rename = "https://mercure.rocks/")]
     namespaced: Option<MercureClaim>,
     authorization_details: Option<Vec<Value>>,
-    /// This and the next two only serve revocations, and are ignored if they can't be read.
+    /// `sub`, `jti` and `iat` identify the token for revocations. They are ignored if they can't be parsed.
     #[serde(default)]
     sub: Value,
     #[serde(default)]
     jti: Value,
     #[serde(default)]
     iat: Value,
-    /// Only `service` counts here.
+    /// The hub only uses the `service` field of this claim.
     #[serde(default)]
     repl: Value,
 }
 
-/// With `default`, it is also read from `[]`, which is how PHP writes an empty object.
+/// The `mercure` claim of a 0.x token. `serde(default)` makes it accept `[]`, which is how PHP writes an empty object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct MercureClaim {
@@ -180,6 +182,7 @@ impl HubClaims {
         let claim = self.namespaced.or(self.mercure);
         // Identity providers also issue access tokens with the 0.x `mercure` claim.
         let is_v1 = self.authorization_details.is_some() && (is_access_token || claim.is_none());
+
         let expires_at = self.exp.map(|NumericDate(expires_at)| expires_at);
         match check_times(self.exp, self.nbf, max_lifetime, now) {
             Ok(_) => {}
@@ -191,6 +194,7 @@ impl HubClaims {
             }
             Err(error) => return Err(error.into()),
         }
+
         let name = |claim| Name::deserialize(claim).ok().map(|Name(name)| name);
         let issued_at = AnyDate::deserialize(self.iat).ok().and_then(|AnyDate(iat)| issue_time(iat, max_lifetime, now));
         let mut grants = Grants {
@@ -202,10 +206,12 @@ impl HubClaims {
             publish: Vec::new(),
             subscribe: Vec::new(),
         };
+
         if !is_v1 {
             claim.unwrap_or_default().add_to(&mut grants, hub)?;
             return Ok(grants);
         }
+
         if !is_access_token {
             return Err(HubTokenError::Type);
         }
@@ -216,9 +222,10 @@ impl HubClaims {
         if !self.aud.is_some_and(|audience| urls.any(|url| audience.includes(url.as_str()))) {
             return Err(HubTokenError::Audience(hub.as_str().to_owned()));
         }
+
         let details = self.authorization_details.into_iter().flatten();
-        for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == AUTHORIZATION_DETAILS_TYPE))
-        {
+        let is_for_mercure = |detail: &Value| detail.get("type").is_some_and(|kind| kind == AUTHORIZATION_DETAILS_TYPE);
+        for detail in details.filter(is_for_mercure) {
             Detail::deserialize(detail).map_err(|_| HubTokenError::Detail)?.add_to(&mut grants, hub)?;
         }
         Ok(grants)
@@ -241,11 +248,13 @@ impl Detail {
         if self.actions.is_empty() || self.topics.is_empty() {
             return Err(HubTokenError::Detail);
         }
+
         let parse = |topic: &TopicMatcher| -> Result<_, HubTokenError> {
             let syntax = topic.match_type.as_deref().map_or(Some(Syntax::Exact), Syntax::from_match_type);
             Ok(Selector::parse(syntax.ok_or(HubTokenError::Detail)?, &topic.r#match, hub)?)
         };
         let selectors: Vec<Selector> = self.topics.iter().map(parse).collect::<Result<_, _>>()?;
+
         if self.actions.iter().any(|action| action == "publish") {
             grants.publish.extend(selectors.iter().cloned());
         }

@@ -18,7 +18,7 @@ use crate::domain::Timestamp;
 /// get a permanent error.
 const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// Anybody can invent key ids.
+/// Bounds the set of requested key ids, since anybody can send tokens with invented ids.
 const REQUESTED_MAX: usize = 1_000;
 
 /// Hashes (fingerprints) of the key ids to fetch, and of those that the last fetch didn't return.
@@ -50,11 +50,13 @@ impl JwksRefresh {
             if was_just_fetched && state.missing.contains(&id) {
                 return false;
             }
+
             if state.requested.len() < REQUESTED_MAX {
                 state.requested.insert(id);
             }
             true
         });
+
         if should_fetch {
             self.fetch_requested.notify_one();
         }
@@ -71,8 +73,11 @@ impl JwksRefresh {
     }
 
     pub(super) fn end_fetch(&self, UnknownKeyIds(requested): UnknownKeyIds, now: Timestamp) {
-        // This includes keys that were found, but those are never requested again.
-        self.with(|state| (state.missing, state.fetched_at) = (requested, now));
+        self.with(|state| {
+            // This includes keys that were found, but those are never requested again.
+            state.missing = requested;
+            state.fetched_at = now;
+        });
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut FetchState) -> T) -> T {

@@ -15,13 +15,13 @@ use uuid::Uuid;
 use super::pem;
 use crate::text::{Placeholders, PublicText};
 
-/// Enough for several issuers, each with a current and a next key.
+/// The size limit of a key set. It allows for several issuers, each with a current and a next key.
 const KEYS_MAX: usize = 64;
 
-/// RFC 7518, section 3.2: at least as long as the hash.
+/// An HMAC secret must be at least as long as the hash (RFC 7518, section 3.2).
 const SECRET_BYTES_MIN: usize = 32;
 
-/// RFC 7518, section 3.3: 2048 bits.
+/// An RSA modulus must have at least 2048 bits (RFC 7518, section 3.3).
 const RSA_BYTES_MIN: usize = 256;
 
 /// Why a text is not accepted as a key.
@@ -80,12 +80,14 @@ impl KeySet {
     pub fn parse(text: &[u8]) -> Result<Self, KeyError> {
         if let Ok(json) = serde_json::from_slice::<Value>(text) {
             let jwks = Jwks::deserialize(&json).map_or_else(|_| vec![json], |jwks| jwks.keys);
-            if jwks.iter().any(|jwk| jwk.get("d").is_some()) {
+            let has_private_key = jwks.iter().any(|jwk| jwk.get("d").is_some());
+            if has_private_key {
                 return Err(KeyError::Private);
             }
             let keys: Vec<Key> = jwks.into_iter().filter_map(Key::from_jwk).collect();
             return if keys.is_empty() { Err(KeyError::Unsupported) } else { Self(keys).bounded() };
         }
+
         let text = std::str::from_utf8(text).map_err(|_| KeyError::Format)?;
         if text.contains("PRIVATE KEY-----") {
             return Err(KeyError::Private);
@@ -99,12 +101,13 @@ impl KeySet {
     /// Parses a secret for HS256. Ignores surrounding whitespace.
     ///
     /// # Errors
-    /// It is too short, or is a key or a reference. Whether a placeholder will do is left to the node.
+    /// The text is too short, or is a key or an unresolved reference to a secret. Placeholders are accepted here, since
+    /// the node decides whether to allow them.
     pub fn secret(text: &[u8]) -> Result<Self, KeyError> {
         secret_bytes(text).map(Self::hmac)
     }
 
-    /// Parses a secret or a passphrase, or else keys.
+    /// Parses `text` as a secret or a passphrase. If it is neither, parses it as [keys](Self::parse).
     pub(crate) fn secret_or_keys(text: &[u8]) -> Result<Self, KeyError> {
         match secret_bytes(text) {
             Err(KeyError::NotSecret) if is_passphrase(text) => long_enough(text.trim_ascii()).map(Self::hmac),
@@ -118,7 +121,7 @@ impl KeySet {
     /// Adds the keys of another set.
     ///
     /// # Errors
-    /// There are too many.
+    /// The combined set has too many keys.
     pub fn and(mut self, other: Self) -> Result<Self, KeyError> {
         self.0.extend(other.0);
         self.bounded()
@@ -171,7 +174,7 @@ impl KeySet {
 }
 
 impl Key {
-    /// Tells keys apart, whatever their `kid`.
+    /// A hash of the key material, which identifies the key regardless of its `kid`.
     pub(super) fn hash(&self) -> u64 {
         let (DecodingKeyKind::SecretOrDer(bytes) | DecodingKeyKind::RsaModulusExponent { n: bytes, .. }) =
             self.key.kind();
@@ -215,6 +218,7 @@ impl Key {
         if jwk.common.public_key_use.as_ref().is_some_and(|used| *used != PublicKeyUse::Signature) {
             return None;
         }
+
         let (algorithm, named) = match &jwk.algorithm {
             AlgorithmParameters::OctetKeyPair(pair) if pair.curve == EllipticCurve::Ed25519 => {
                 (Algorithm::EdDSA, KeyAlgorithm::EdDSA)
@@ -229,6 +233,7 @@ impl Key {
         if jwk.common.key_algorithm.is_some_and(|algorithm| algorithm != named) {
             return None;
         }
+
         let key = DecodingKey::from_jwk(&jwk).ok()?;
         let is_long_enough = match key.kind() {
             DecodingKeyKind::SecretOrDer(bytes) => bytes.len() >= SECRET_BYTES_MIN,
@@ -243,22 +248,21 @@ pub(super) fn secret_bytes(text: &[u8]) -> Result<&[u8], KeyError> {
     let secret = text.trim_ascii();
     // Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
     let is_document = secret.iter().any(|byte| byte.is_ascii_whitespace()) || resembles_json(secret);
-    if is_document
-        || secret.starts_with(b"-----")
-        || secret.starts_with(&[0x30, 0x82])
-        || PublicText::refused(secret, Placeholders::Allowed).is_some()
-    {
+    let is_pem = secret.starts_with(b"-----");
+    let is_der = secret.starts_with(&[0x30, 0x82]);
+    if is_document || is_pem || is_der || PublicText::refused(secret, Placeholders::Allowed).is_some() {
         return Err(KeyError::NotSecret);
     }
     long_enough(secret)
 }
 
-/// Also recognises an object that is truncated, or whose quotes a shell has removed. A random secret may begin with `{` too.
+/// Whether `text` looks like a JSON object, even a truncated one or one whose quotes a shell has removed. A leading `{`
+/// is not enough, since a random secret may begin with it.
 fn resembles_json(text: &[u8]) -> bool {
     text.starts_with(b"{") && (text.ends_with(b"}") || text.windows(2).any(|pair| pair == b"\":"))
 }
 
-/// Whether a text is one line of words, and neither public nor a document: JSON, XML or PEM.
+/// Whether `text` is a single line that is neither publicly known nor a document in JSON, XML or PEM.
 fn is_passphrase(text: &[u8]) -> bool {
     let is_words =
         |line: &str| !line.contains(char::is_control) && !line.starts_with(['{', '[', '<']) && !line.contains("----");

@@ -46,7 +46,7 @@ pub(super) fn rsa_modulus(der: &[u8]) -> Option<&[u8]> {
     Some(Vec::<UintRef<'_>>::from_der(der).ok()?.first()?.as_bytes())
 }
 
-/// A key that is encrypted or cut off is not DER.
+/// Reads an RSA key in PKCS #1. Returns `None` if it is not valid DER, as when it is encrypted or truncated.
 fn pkcs1(pem: Pem) -> Option<(Algorithm, Vec<u8>)> {
     let bytes = pem.into_contents();
     let is_der = AnyRef::from_der(&bytes).is_ok();

@@ -18,7 +18,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct RawClaims(HashMap<String, Box<RawValue>>);
 
-/// A claim that can't be used, as it was sent.
+/// An invalid claim, with an excerpt of its value and the reason.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("`{name}` is {quoted}: {why}")]
 pub(crate) struct BadClaim {
@@ -33,14 +33,15 @@ impl RawClaims {
         self.parse(name, self.0.get(name).map_or("null", |raw| raw.get()))
     }
 
-    /// A claim that is an object. Some issuers can only put that into a string, and PHP writes an empty one as `[]`.
+    /// Parses a claim that must be an object. Also accepts an object inside a string, which is all that some issuers
+    /// can produce, and `[]`, which is how PHP writes an empty object.
     pub(super) fn object<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, BadClaim> {
         let Some(raw) = self.0.get(name) else { return Ok(None) };
         let unquoted = serde_json::from_str::<String>(raw.get());
         match unquoted.as_deref().unwrap_or(raw.get()).trim() {
-            text if text.is_empty() || is_nothing(text.as_bytes()) => Ok(None),
+            text if text.is_empty() || is_null_or_empty_array(text.as_bytes()) => Ok(None),
             text if text.starts_with('{') => self.parse(name, text),
-            _ => Err(self.bad(name, &"expected an object")),
+            _ => Err(self.bad_claim(name, &"expected an object")),
         }
     }
 
@@ -48,23 +49,25 @@ impl RawClaims {
         self.0.remove(name);
     }
 
-    pub(super) fn bad(&self, name: &str, why: &dyn ToString) -> BadClaim {
+    pub(super) fn bad_claim(&self, name: &str, why: &dyn ToString) -> BadClaim {
         let text = self.0.get(name).map_or("missing", |raw| raw.get());
         let mut quoted: String = text.chars().filter(|one| !one.is_control()).take(QUOTED_CHARS_MAX).collect();
-        quoted.extend(text.chars().nth(QUOTED_CHARS_MAX).map(|_| '…'));
+        if text.chars().count() > QUOTED_CHARS_MAX {
+            quoted.push('…');
+        }
         BadClaim { name: name.to_owned(), quoted, why: why.to_string() }
     }
 
     fn parse<T: DeserializeOwned>(&self, name: &str, json: &str) -> Result<Option<T>, BadClaim> {
         serde_json::from_str(json).map_err(|error| {
             let location = format!(" at line {} column {}", error.line(), error.column());
-            self.bad(name, &error.to_string().replace(&location, ""))
+            self.bad_claim(name, &error.to_string().replace(&location, ""))
         })
     }
 }
 
 /// Whether a JSON text is `null` or `[]`.
-pub(super) fn is_nothing(json: &[u8]) -> bool {
+pub(super) fn is_null_or_empty_array(json: &[u8]) -> bool {
     serde_json::from_slice::<Option<[(); 0]>>(json).is_ok()
 }
 
@@ -82,7 +85,8 @@ impl<'de> Deserialize<'de> for Name {
     }
 }
 
-/// A list of strings, or `null`. PHP writes an array from which items were removed as an object, with their numbers as keys.
+/// A list of strings, or `null`. Also accepts an object with numeric keys, which is how PHP writes an array after items
+/// were removed.
 #[derive(Debug, Default)]
 pub(super) struct List(pub(super) Vec<String>);
 
@@ -124,7 +128,7 @@ impl<'de> Deserialize<'de> for NumericDate {
     }
 }
 
-/// A [`NumericDate`], also in a string, or an RFC 3339 time, which is how frameworks write their dates as JSON.
+/// A time in any form that frameworks write to JSON: a [`NumericDate`], the same number in a string, or RFC 3339.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnyDate(pub(super) Timestamp);
 

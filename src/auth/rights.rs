@@ -5,7 +5,7 @@ use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, To
 /// An action on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// With `--auto-create` this may create the topic.
+    /// Publish a message. With `--auto-create`, this may create the topic.
     Publish,
     /// Read streams and history.
     Subscribe,
@@ -63,12 +63,13 @@ impl Rights {
     /// Restricts the patterns of a selection (a stream's topics and patterns) to what may be read.
     ///
     /// # Errors
-    /// A topic may not be read, or nothing that a pattern matches.
+    /// The client may not read one of the topics, or may read nothing that one of the patterns matches.
     pub fn readable(&self, selection: Selection) -> Result<Selection, Refused> {
         let Selection { topics, patterns } = selection;
         if let Some(topic) = topics.iter().find(|topic| !self.allow(Action::Subscribe, topic)) {
             return Err(Refused::Topic(topic.clone()));
         }
+
         let mut readable = Selection { topics, ..Selection::default() };
         for pattern in patterns {
             let mut parts: Vec<_> = self.subscribe.iter().filter_map(|right| pattern.intersection(right)).collect();

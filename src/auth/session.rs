@@ -6,11 +6,12 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::claims::Claims;
-use super::raw_claims::{AnyDate, BadClaim, NumericDate, RawClaims, is_nothing};
+use super::raw_claims::{AnyDate, BadClaim, NumericDate, RawClaims, is_null_or_empty_array};
 use super::{Credential, Rights, TokenPolicy};
 use crate::domain::{Timestamp, json_error};
 
-/// The lifetime of claims whose `exp` is too far away. That is the end of the session, which the user may leave earlier.
+/// The lifetime of claims whose `exp` exceeds the maximum. Such an `exp` is usually the end of the whole session, and
+/// the user may sign out long before it.
 const CAPPED_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Why the claims of a session are refused.
@@ -22,7 +23,8 @@ pub(crate) enum SessionError {
     Claim(#[from] BadClaim),
 }
 
-/// `None`: nobody is signed in. The claims need no signature, audience or issuer, since this node chose whom to ask.
+/// Checks the claims of a session. Returns `None` if nobody is signed in. The claims need no signature, audience or
+/// issuer, because they come directly from the configured auth URL.
 pub(super) fn accept(
     json: &[u8],
     policy: &TokenPolicy,
@@ -30,22 +32,26 @@ pub(super) fn accept(
     requested_at: Timestamp,
     now: Timestamp,
 ) -> Result<Option<Credential>, SessionError> {
-    if is_nothing(json) {
+    if is_null_or_empty_array(json) {
         return Ok(None);
     }
+
     let mut raw: RawClaims = serde_json::from_slice(json).map_err(|error| SessionError::Json(json_error(&error)))?;
     let expires_at = match raw.get("exp")? {
         Some(AnyDate(time)) if time > now.plus(policy.life_max) => now.plus(CAPPED_LIFETIME.min(policy.life_max)),
         Some(AnyDate(time)) if time > now => time,
-        _ => return Err(raw.bad("exp", &"expected a time in the future, in seconds since 1970").into()),
+        _ => return Err(raw.bad_claim("exp", &"expected a time in the future, in seconds since 1970").into()),
     };
+
     raw.remove("exp");
     let mut claims = Claims::read(&raw, "sub")?;
     claims.exp = Some(NumericDate(expires_at));
     claims.iat.get_or_insert(NumericDate(requested_at));
+
     let policy = TokenPolicy { audience: None, issuer: None, ..*policy };
-    let mut credential = claims.accept(&policy, now).map_err(|error| raw.bad(error.claim(), &error))?;
+    let mut credential = claims.accept(&policy, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
     credential.is_personal = true;
+
     // Browsers always send their cookies, so sessions keep the anonymous permissions on public topics.
     let rights = &mut Arc::make_mut(&mut credential.principal).rights;
     rights.subscribe.extend_from_slice(&anonymous.subscribe);
@@ -59,7 +65,7 @@ mod tests {
 
     const NOW_SECONDS: u64 = 1_800_000_000;
 
-    /// Subject, seconds left and readable topics, or the error.
+    /// Returns the session's subject, remaining seconds and readable topics, or the error.
     fn check(json: &str) -> String {
         let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
         match accept(json.as_bytes(), &TokenPolicy::default(), &Rights::default(), now, now) {
@@ -94,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_guest_is_no_backend() {
-        let (json, now) = (br#"{"sub":null,"exp":1800000060}"#, Timestamp::from_millis(NOW_SECONDS * 1_000));
+        let json = br#"{"sub":null,"exp":1800000060}"#;
+        let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
         let guest = accept(json, &TokenPolicy::default(), &Rights::default(), now, now).unwrap().unwrap();
         assert!(!guest.is_operator_or_backend());
     }

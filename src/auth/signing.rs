@@ -39,17 +39,17 @@ impl fmt::Debug for SigningKey {
 pub(crate) struct UnsignedToken {
     /// `kid` in the header.
     pub(crate) key_id: Option<String>,
-    /// `sub`.
+    /// The `sub` claim.
     pub(crate) subject: Option<String>,
     /// The token id, `jti`.
     pub(crate) token: Option<String>,
-    /// `aud`.
+    /// The `aud` claim.
     pub(crate) audience: Option<String>,
-    /// `iss`.
+    /// The `iss` claim.
     pub(crate) issuer: Option<String>,
-    /// `iat`.
+    /// The `iat` claim.
     pub(crate) issued_at: Timestamp,
-    /// `exp`.
+    /// The `exp` claim.
     pub(crate) expires_at: Timestamp,
     /// `{sub}` is replaced by the subject when the token is used.
     pub(crate) publish: Vec<Pattern>,
@@ -149,6 +149,7 @@ impl SigningKey {
                 lift: token.lift,
             },
         };
+
         let header = Header { kid: token.key_id.clone(), ..Header::new(self.algorithm) };
         jsonwebtoken::encode(&header, &payload, &self.key).map_err(|_| SigningError::Unusable)
     }

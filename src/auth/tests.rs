@@ -105,12 +105,14 @@ fn fuzz_tokens() {
     Target::new("tokens", tokens).run(|input| {
         let _ = verifier.verify(&String::from_utf8_lossy(input), now());
     });
+
     let claims = json!({
         "sub": "ada", "jti": "t", "iat": NOW_SECONDS, "nbf": NOW_SECONDS, "exp": NOW_SECONDS + 60, "aud": ["a"], "iss": "b",
         "repl": { "publish": ["{sub}"], "subscribe": ["a:*"], "manage": [], "admin": true, "presence": ["*"], "data": {"a": [1]} },
     });
     let header = r#"{"alg":"HS256","typ":"JWT","kid":"a"}"#;
     let key = hmac::Key::new(hmac::HMAC_SHA256, SECRET);
+
     // Valid tokens are cached, and the cache has to grow now and then.
     Target {
         iterations_divisor: 4,
@@ -141,11 +143,14 @@ fn verify(claims: &Value) -> Result<(), TokenError> {
 
 #[test]
 fn tokens_of_all_algorithms_are_accepted() {
-    let (ed, ec, rsa) = (Pair::ed(), Pair::ec(), Pair::rsa());
+    let ed = Pair::ed();
+    let ec = Pair::ec();
+    let rsa = Pair::rsa();
     let secret = SigningKey::from_secret(SECRET).expect("a secret").issue(&new_token()).expect("signed");
     let keys = [ed.keys(), ec.keys(), rsa.keys(), KeySet::secret(SECRET).expect("a secret")];
     let all = verifier(keys.into_iter().try_fold(KeySet::default(), KeySet::and).expect("four keys"));
     let tokens = [ed.sign(&new_token()), ec.sign(&new_token()), rsa.sign(&new_token()), secret];
+
     for token in &tokens {
         let principal = all.verify(token, now()).expect("a token");
         let TokenIdentity { subject, token: token_id, .. } = &principal.bearer;
@@ -154,7 +159,8 @@ fn tokens_of_all_algorithms_are_accepted() {
         let topic = TopicName::parse("chat:ada").expect("a name");
         assert!(principal.rights.allow(Action::Publish, &topic) && !principal.rights.allow(Action::Subscribe, &topic));
     }
-    // Each only with its own key.
+
+    // No token is accepted without its own key.
     for (token, keys) in tokens.iter().zip([ec.keys(), rsa.keys(), ed.keys(), ed.keys()]) {
         assert_eq!(verifier(keys).verify(token, now()), Err(TokenError::UnknownKey));
     }
@@ -172,6 +178,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
         assert_eq!(verifier(rsa.keys()).verify(&forged, now()), Err(TokenError::UnknownKey));
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
     }
+
     // `{"alg":"none"}` and `{"alg":"NONE","typ":"JWT"}`, with and without a signature.
     let payload = sign(&claims).split('.').nth(1).expect("claims").to_owned();
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0"] {
@@ -182,6 +189,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
     }
     let longer = sign_with(&Header::new(Algorithm::HS512), &claims);
     assert_eq!(hmac_verifier().verify(&longer, now()), Err(TokenError::Algorithm));
+
     // Keys that the header names are ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
     header.jku = Some("https://evil.example/jwks.json".to_owned());
@@ -204,6 +212,7 @@ fn token_lifetime_is_limited() {
     assert_eq!(verify(&json!({ "exp": -1 })), Err(TokenError::Malformed));
     assert_eq!(verify(&json!({ "exp": "tomorrow" })), Err(TokenError::Malformed));
     assert_eq!(verify(&json!({ "exp": NOW_SECONDS as f64 + 0.5 })), Ok(()));
+
     // Clocks may differ by a few seconds.
     let nbf = |seconds: u64| verify(&json!({ "exp": NOW_SECONDS + 60, "nbf": seconds }));
     assert_eq!((nbf(NOW_SECONDS + 10), nbf(NOW_SECONDS + 11)), (Ok(()), Err(ClaimError::NotYet.into())));
@@ -218,6 +227,7 @@ fn with_inboxes_users_write_to_all_and_read_their_own() {
         let Rights { publish, subscribe, .. } = &principal.rights;
         [publish, subscribe].map(|patterns| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>())
     };
+
     let exp = NOW_SECONDS + 60;
     let ada = rights(json!({ "exp": exp, "sub": "ada", "repl": {"subscribe": ["chat:*"]} }));
     assert_eq!(ada, [vec!["inbox:*"], vec!["chat:*", "inbox:ada"]]);
@@ -239,7 +249,9 @@ fn a_wrong_audience_or_issuer_is_refused() {
         let claims = json!({ "exp": NOW_SECONDS + 60, "aud": aud, "iss": iss });
         verifier.verify(&sign(&claims), now()).map(|_| ())
     };
-    let (ours, theirs) = (json!("https://id.example"), json!("https://evil.example"));
+
+    let ours = json!("https://id.example");
+    let theirs = json!("https://evil.example");
     assert_eq!(check(json!("repl"), ours.clone()), Ok(()));
     assert_eq!(check(json!(["other", "repl"]), ours.clone()), Ok(()));
     for audience in [json!("other"), json!([]), Value::Null] {
@@ -257,6 +269,7 @@ fn a_token_with_an_invalid_claim_is_refused() {
     assert_eq!(rights(json!({ "publsh": ["a"] })), Err(TokenError::Malformed));
     assert_eq!(rights(json!({ "publish": "a" })), Err(TokenError::Malformed));
     assert!(matches!(rights(json!({ "publish": ["a", "b*"] })), Err(TokenError::Claim(ClaimError::Pattern { .. }))));
+
     let name = |claim: &'static str, value: &str| verify(&json!({ "exp": NOW_SECONDS + 60, claim: value }));
     for claim in ["sub", "jti"] {
         assert_eq!(name(claim, &"x".repeat(255)), Ok(()));
@@ -271,6 +284,7 @@ fn changed_and_malformed_tokens_are_refused() {
     let token = sign(&json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
     let verifier = hmac_verifier();
     verifier.verify(&token, now()).expect("a token");
+
     let signature_at = token.rfind('.').expect("three parts") + 1;
     for at in (0..token.len()).filter(|at| *at + 1 != token.len()) {
         let mut changed = token.clone().into_bytes();
@@ -279,6 +293,7 @@ fn changed_and_malformed_tokens_are_refused() {
         let error = verifier.verify(&changed, now()).expect_err(&changed);
         assert!(at < signature_at || error == TokenError::Signature, "{at}: {error}");
     }
+
     for text in ["", ".", "..", "...", "a.b.c", "a", &token[1..], &token[..signature_at - 1], &format!("{token}.")] {
         assert!(verifier.verify(text, now()).is_err(), "{text}");
     }
@@ -293,6 +308,7 @@ fn a_cached_token_expires_and_is_dropped_with_its_key() {
     verifier.verify(&token, now()).expect("a token");
     verifier.verify(&token, later(59)).expect("cached");
     assert_eq!(verifier.verify(&token, later(60)), Err(ClaimError::Expired.into()));
+
     verifier.set_keys(KeySet::default());
     assert_eq!(verifier.verify(&token, now()), Err(TokenError::UnknownKey));
     verifier.set_keys(KeySet::secret(SECRET).expect("a secret"));
@@ -309,6 +325,7 @@ fn keys_for_other_purposes_are_ignored() {
     let count =
         |set: &KeySet| [Algorithm::EdDSA, Algorithm::ES256, Algorithm::HS256].map(|a| set.candidates(a, None).count());
     let parse = |keys: &[&Value]| KeySet::parse(json!({ "keys": keys }).to_string().as_bytes());
+
     let set = parse(&[&ed, &ec, &oct]).expect("three keys");
     assert_eq!(count(&set), [1, 1, 1]);
     assert_eq!(count(&set.clone().public()), [1, 1, 0]);
@@ -340,18 +357,21 @@ fn keys_for_other_purposes_are_ignored() {
 
 #[test]
 fn invalid_keys_are_refused_with_a_reason() {
-    let (ed, rsa) = (Pair::ed(), Pair::rsa());
+    let ed = Pair::ed();
+    let rsa = Pair::rsa();
     for private in [&ed.private, &rsa.private] {
         assert_eq!(KeySet::parse(private.as_bytes()).map(|_| ()), Err(KeyError::Private));
     }
     for text in [&b""[..], b"hello", b"\xff"] {
         assert_eq!(KeySet::parse(text).map(|_| ()), Err(KeyError::Format));
     }
+
     let damaged = ed.public.replace("MC", "MD");
     assert_eq!(KeySet::parse(damaged.as_bytes()).map(|_| ()), Err(KeyError::Unsupported));
     let not_der = |tag: &str| ::pem::encode(&Pem::new(tag, [7_u8; 300]));
     assert_eq!(KeySet::parse(not_der("RSA PUBLIC KEY").as_bytes()).map(|_| ()), Err(KeyError::Unsupported));
     assert!(SigningKey::from_pem(not_der("RSA PRIVATE KEY").as_bytes()).is_err());
+
     assert_eq!(KeySet::secret(b"short\n").map(|_| ()), Err(KeyError::Short { len_bytes: 5 }));
     let ssh = format!("ssh-ed25519 {} a@b", "A".repeat(68));
     for text in [ssh.as_bytes(), br#"{"keys":[],"padding":"0123456789abcdef"}"#] {
@@ -371,10 +391,12 @@ fn debug_output_has_no_keys_and_tokens() {
 
 #[test]
 fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
-    let (old, new) = (Pair::ed(), Pair::ed());
+    let old = Pair::ed();
+    let new = Pair::ed();
     let verifier = verifier(old.keys());
     let named = |id: &str| new.sign(&UnsignedToken { key_id: Some(id.to_owned()), ..new_token() });
-    let (token, without_id) = (named("new"), new.sign(&new_token()));
+    let token = named("new");
+    let without_id = new.sign(&new_token());
     let at = |ms: u64| Timestamp::from_millis(NOW_SECONDS * 1_000 + ms);
     let verify = |token: &str, ms: u64| verifier.verify(token, at(ms)).map(|_| ());
     assert_eq!(verify(&token, 0), Err(TokenError::Signature), "nobody fetches keys");
@@ -383,6 +405,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 0), Err(TokenError::NewKey));
     }
+
     let requested = verifier.begin_fetch();
     assert_eq!(verify(&named("newer"), 0), Err(TokenError::NewKey));
     verifier.end_fetch(requested, at(100));
@@ -392,6 +415,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
         assert_eq!(verify(token, 10_100), Err(TokenError::NewKey), "that was a while ago");
     }
     assert_eq!(verify(&named("newer"), 101), Err(TokenError::NewKey), "it was first seen during the fetch");
+
     verifier.set_keys(new.keys());
     assert_eq!(verify(&token, 101), Ok(()));
     // Secrets are never fetched.
@@ -421,7 +445,7 @@ fn a_token_with_sub_is_no_backend_even_without_the_claim_of_its_subject() {
     assert_eq!([json!({}), json!({ "sub": "ada" }), json!({ "oid": "ada" })].map(is_backend), [true, false, false]);
 }
 
-/// The shapes are those of the issuers' documentation.
+/// The claims follow the examples in each issuer's documentation.
 #[test]
 fn tokens_are_taken_as_issuers_write_them() {
     let policy = TokenPolicy { audience: Some("app".to_owned()), ..TokenPolicy::default() };
@@ -433,6 +457,7 @@ fn tokens_are_taken_as_issuers_write_them() {
             Err(error) => error.to_string(),
         }
     };
+
     let repl = json!({ "subscribe": ["team:{sub}"] });
     let keycloak =
         json!({ "sub": "f:0b5c7e1a:ada", "preferred_username": "ada", "aud": ["app", "account"], "repl": repl });
@@ -469,6 +494,7 @@ fn a_passphrase_is_a_secret_of_the_hub_and_no_form_of_a_public_key_is() {
     let token = jsonwebtoken::encode(&Header::default(), &json!({ "exp": NOW_SECONDS + 60 }), &key).expect("signed");
     assert!(verifier(keys).verify(&token, now()).is_ok());
     assert!(matches!(KeySet::secret_or_keys(b"a short one"), Err(KeyError::Short { .. })));
+
     let pem = Pair::ed().public;
     for text in [
         "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada@laptop",

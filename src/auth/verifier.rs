@@ -23,13 +23,14 @@ use super::{ClaimError, Credential, KeySet, Principal, Rights, SessionError, ses
 use crate::domain::{Timestamp, TokenKey, json_error};
 use crate::mercure::HubUrl;
 
-/// Longer tokens are refused without looking at them. It holds as many topics as a stream may have, of 80 bytes each.
+/// Longer tokens are refused without being parsed. The limit leaves room for a stream's maximum number of topics, at 80
+/// bytes each.
 pub const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// Token validation rules, checked in addition to the signature.
 #[derive(Clone, Debug)]
 pub struct TokenPolicy {
-    /// Required in `aud`.
+    /// The audience that `aud` must include.
     pub audience: Option<String>,
     /// The required `iss`.
     pub issuer: Option<String>,
@@ -57,16 +58,16 @@ pub enum TokenError {
     /// `none`, or another unsupported algorithm.
     #[error("the token's algorithm is not EdDSA, ES256, RS256 or HS256")]
     Algorithm,
-    /// It requires an unknown extension.
+    /// The token requires an unknown extension.
     #[error("the token's header has `crit`, but no extensions are supported")]
     Critical,
-    /// No key has its algorithm and its `kid`.
+    /// No key matches the token's algorithm and `kid`.
     #[error("there is no key for the token's algorithm and `kid`")]
     UnknownKey,
     /// The key is unknown, but the issuer may have published it. A retry succeeds, or fails permanently.
     #[error("the token's key is not known yet and is being fetched from its issuer: try again in a moment")]
     NewKey,
-    /// It was signed with another key, or changed.
+    /// The token was signed with another key, or was modified.
     #[error("the token was signed with another key or secret, or was changed")]
     Signature,
     /// The signature is valid, but a claim is not accepted.
@@ -97,7 +98,7 @@ impl TokenError {
     }
 }
 
-/// A [`TokenError`], with the details that this released type has no place for.
+/// A [`TokenError`] with more detail. That enum is a released API, so it can't get new variants.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub(crate) enum RefusedToken {
     #[error(transparent)]
@@ -134,7 +135,7 @@ pub struct TokenVerifier {
 #[derive(Debug, Default)]
 struct CachedKeys {
     keys: KeySet,
-    /// By [`Key::hash`].
+    /// The handles by which credentials refer to the keys, indexed by [`Key::hash`].
     in_use: HashMap<u64, TokenKey>,
     verified: Cache<Credential>,
     verified_for_hub: Cache<Grants>,
@@ -174,7 +175,8 @@ impl TokenVerifier {
         }
     }
 
-    /// Call it before keys are fetched.
+    /// Takes the unknown key ids seen so far. Call this before fetching keys, and pass the result to
+    /// [`Self::end_fetch`].
     #[must_use]
     pub fn begin_fetch(&self) -> UnknownKeyIds {
         self.jwks_refresh.get().map(JwksRefresh::begin_fetch).unwrap_or_default()
@@ -191,31 +193,38 @@ impl TokenVerifier {
     pub fn set_keys(&self, keys: KeySet) {
         let mut current = self.cached_keys.write().unwrap_or_else(PoisonError::into_inner);
         let next = Arc::new(current.replaced_by(keys));
+
         let removed: Vec<_> = current.in_use.values().filter(|key| !next.in_use.contains_key(&key.id())).collect();
-        removed.iter().for_each(|key| key.remove());
+        for key in &removed {
+            key.remove();
+        }
         if !removed.is_empty() {
             self.key_removed.notify_one();
         }
+
         *current = next;
     }
 
-    /// Completes when [`Self::set_keys`] has removed a key. For one task.
+    /// Completes when [`Self::set_keys`] has removed a key. Only one task may wait for this.
     pub(crate) async fn key_removed(&self) {
         self.key_removed.notified().await;
     }
 
-    /// The key with this [id](TokenKey::id).
+    /// Returns the key with this [id](TokenKey::id). If it is unknown and JWKS refresh is enabled, requests a fetch.
     pub(crate) fn key(&self, id: u64, now: Timestamp) -> Result<TokenKey, TokenError> {
-        self.keys().in_use.get(&id).cloned().ok_or_else(|| {
-            let fetch = |jwks_refresh: &JwksRefresh| jwks_refresh.request_fetch(Fingerprint::of(&id.to_string()), now);
-            if self.jwks_refresh.get().is_some_and(fetch) { TokenError::NewKey } else { TokenError::UnknownKey }
-        })
+        if let Some(key) = self.keys().in_use.get(&id) {
+            return Ok(key.clone());
+        }
+
+        let Some(jwks_refresh) = self.jwks_refresh.get() else { return Err(TokenError::UnknownKey) };
+        let will_fetch = jwks_refresh.request_fetch(Fingerprint::of(&id.to_string()), now);
+        Err(if will_fetch { TokenError::NewKey } else { TokenError::UnknownKey })
     }
 
     /// A check value for each current key, which only the other nodes of the cluster may see. `None` if keys are fetched
     /// from a URL, since nodes fetch them at different times.
     pub(crate) fn key_check_values(&self, cluster: Uuid) -> Option<BTreeSet<u64>> {
-        self.jwks_refresh.get().is_none().then(|| self.keys().keys.check_values(cluster))
+        if self.jwks_refresh.get().is_some() { None } else { Some(self.keys().keys.check_values(cluster)) }
     }
 
     /// The principal of clients without a token.
@@ -250,7 +259,7 @@ impl TokenVerifier {
         Ok(Arc::clone(&credential.principal))
     }
 
-    /// As [`Self::verify`], with all details.
+    /// Like [`Self::verify`], but returns the full credential, or a more detailed error.
     pub(crate) fn credential(&self, token: &str, now: Timestamp) -> Result<Arc<Credential>, RefusedToken> {
         let cached_keys = self.keys_for(token)?;
         let fingerprint = Fingerprint::of(token);
@@ -258,15 +267,17 @@ impl TokenVerifier {
             let expired = cached.principal.expires_at.is_some_and(|expires_at| expires_at <= now);
             return if expired { Err(TokenError::Claim(ClaimError::Expired).into()) } else { Ok(cached) };
         }
-        let (raw, key) = self.signed::<RawClaims>(&cached_keys, &header(token)?, token, now)?;
+
+        let (raw, key) = self.verify_signature::<RawClaims>(&cached_keys, &header(token)?, token, now)?;
         let claims = Claims::read(&raw, &self.subject_claim).map_err(|bad| RefusedToken::Claims(bad.to_string()))?;
         let has_unchecked_audience = self.policy.audience.is_none() && claims.has_audience();
         let credential = claims.accept(&self.policy, now).map_err(|error| match error.claim() {
             "sub" if self.subject_claim != "sub" => {
-                RefusedToken::Claims(raw.bad(&self.subject_claim, &error).to_string())
+                RefusedToken::Claims(raw.bad_claim(&self.subject_claim, &error).to_string())
             }
             _ => TokenError::Claim(error).into(),
         })?;
+
         let credential = Arc::new(credential.signed_with(key));
         if has_unchecked_audience {
             self.unchecked_audiences.fetch_add(1, Ordering::Relaxed);
@@ -275,20 +286,22 @@ impl TokenVerifier {
         Ok(credential)
     }
 
-    /// The subject of a token that may be expired or otherwise unusable, if its signature is valid. `None` for another issuer or
-    /// audience: where tenants share a provider's keys, each can sign any name.
+    /// The subject of a token with a valid signature, even if the token is expired or otherwise unusable. Returns
+    /// `None` for another issuer or audience, because tenants that share a provider's keys can each have any subject
+    /// signed.
     pub(crate) fn signed_subject(&self, token: &str) -> Option<String> {
         let cached_keys = self.keys_for(token).ok()?;
         if let Some(cached) = cached_keys.verified.get(Fingerprint::of(token)) {
             return cached.principal.bearer.subject.clone();
         }
+
         let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;
-        // Its rights may be what can't be read.
+        // Ignore the rights, since a malformed `repl` claim may be the reason why the token was refused.
         raw.remove("repl");
         Claims::read(&raw, &self.subject_claim).ok()?.into_subject(&self.policy)
     }
 
-    /// Accepts the claims in the application's forward-auth response. `None`: nobody is signed in.
+    /// Accepts the claims in the application's forward-auth response. Returns `None` if nobody is signed in.
     pub(crate) fn accept_session(
         &self,
         json: &[u8],
@@ -308,21 +321,24 @@ impl TokenVerifier {
     ) -> Result<Arc<Grants>, HubTokenError> {
         let cached_keys = self.keys_for(token)?;
         let fingerprint = Fingerprint::of(&format!("{}\n{token}", hub.as_str()));
-        let cached = cached_keys.verified_for_hub.get(fingerprint);
-        if let Some(cached) = cached.filter(|cached| cached.expires_at.is_none_or(|expires_at| now < expires_at)) {
+        if let Some(cached) = cached_keys.verified_for_hub.get(fingerprint)
+            && cached.expires_at.is_none_or(|expires_at| now < expires_at)
+        {
             return Ok(cached);
         }
+
         let header = header(token)?;
-        let signed = self.signed::<HubClaims>(&cached_keys, &header, token, now);
+        let signed = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now);
         let (claims, key) = signed.map_err(|refused| refused.error().clone())?;
         let mut grants = claims.accept(&header, policy, self.policy.life_max, hub, now)?;
         grants.key = key;
+
         let grants = Arc::new(grants);
         cached_keys.verified_for_hub.insert(fingerprint, &grants);
         Ok(grants)
     }
 
-    /// The current keys, unless the token is too large to look at.
+    /// Checks the token's size, and returns the current keys.
     fn keys_for(&self, token: &str) -> Result<Arc<CachedKeys>, TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::TooLarge);
@@ -334,8 +350,8 @@ impl TokenVerifier {
         Arc::clone(&self.cached_keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The claims of a token, and the key that it is signed with.
-    fn signed<C: DeserializeOwned>(
+    /// Verifies a token's signature. Returns its claims and the key that verified it.
+    fn verify_signature<C: DeserializeOwned>(
         &self,
         CachedKeys { keys, in_use, .. }: &CachedKeys,
         header: &Header,
@@ -344,28 +360,32 @@ impl TokenVerifier {
     ) -> Result<(C, Option<TokenKey>), RefusedToken> {
         match claims(keys, header, token) {
             Ok((claims, key)) => Ok((claims, in_use.get(&key.hash()).cloned())),
-            Err(RefusedToken::Token(TokenError::UnknownKey | TokenError::Signature))
-                if self.may_fetch_key(keys, header, token, now) =>
-            {
-                Err(TokenError::NewKey.into())
+            Err(RefusedToken::Token(error @ (TokenError::UnknownKey | TokenError::Signature))) => {
+                let will_fetch = self.request_key_fetch(keys, header, token, now);
+                Err(RefusedToken::Token(if will_fetch { TokenError::NewKey } else { error }))
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Whether the key of a token that none of `keys` verifies may still be fetched.
-    fn may_fetch_key(&self, keys: &KeySet, header: &Header, token: &str, now: Timestamp) -> bool {
+    /// Requests a JWKS fetch for a token that none of `keys` verifies. Returns false if a fetch can't help.
+    fn request_key_fetch(&self, keys: &KeySet, header: &Header, token: &str, now: Timestamp) -> bool {
         let Some(jwks_refresh) = self.jwks_refresh.get() else { return false };
         let id = header.kid.as_deref();
-        // Secrets are never fetched. Without an id, only the token itself can be recognized.
-        header.alg != Algorithm::HS256
-            && !id.is_some_and(|id| keys.contains_id(id))
-            && jwks_refresh.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
+        let is_known_key = id.is_some_and(|id| keys.contains_id(id));
+        // HMAC secrets are never fetched.
+        if header.alg == Algorithm::HS256 || is_known_key {
+            return false;
+        }
+
+        // If the token names no key, the token itself identifies the request.
+        jwks_refresh.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
     }
 }
 
 impl CachedKeys {
-    /// With empty caches, since their tokens may have been verified with keys that are gone.
+    /// Builds the state for a new key set. Keys that remain keep their handles. The caches start empty, since their
+    /// tokens may have been verified with removed keys.
     fn replaced_by(&self, keys: KeySet) -> Self {
         let in_use = |hash| (hash, self.in_use.get(&hash).cloned().unwrap_or_else(|| TokenKey::new(hash)));
         Self { in_use: keys.hashes().map(in_use).collect(), keys, ..Self::default() }
@@ -379,6 +399,7 @@ fn header(token: &str) -> Result<Header, TokenError> {
         ErrorKind::Json(_) => TokenError::Algorithm,
         _ => TokenError::Malformed,
     })?;
+
     if !matches!(header.alg, Algorithm::EdDSA | Algorithm::ES256 | Algorithm::RS256 | Algorithm::HS256) {
         return Err(TokenError::Algorithm);
     }
@@ -399,7 +420,7 @@ fn claims<'a, C: DeserializeOwned>(
         match jsonwebtoken::decode::<C>(token, &key.key, &signature_only(key.algorithm)) {
             Ok(token) => return Ok((token.claims, key)),
             Err(error) => match error.kind() {
-                // The signature is valid.
+                // The claims are only parsed after the signature was verified, so no other key needs to be tried.
                 ErrorKind::Json(error) => return Err(RefusedToken::Claims(json_error(error))),
                 ErrorKind::InvalidSignature => outcome = TokenError::Signature,
                 _ => outcome = TokenError::Malformed,
