@@ -9,19 +9,24 @@ use super::timing::DOWN_AFTER;
 use super::{ClusterState, Member};
 use crate::consensus::Headroom;
 
-/// A backup whose reader takes no chunk for this long is reported, and then ended: sooner if space is short.
+/// A backup is reported as stalled if its reader takes no chunk for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// A backup is ended if its reader takes no chunk for this long.
 pub(crate) const ENDED_AFTER: Duration = Duration::from_secs(60);
+
+/// Replaces [`ENDED_AFTER`] while disk space is short.
 const ENDED_WITHOUT_SPACE_AFTER: Duration = Duration::from_secs(20);
 
-/// How long a backup waits for a node that catches up, perhaps by a snapshot of millions of topics. `repl backup save` waits longer.
+/// How long a backup waits for its node to catch up, which may take a snapshot with millions of topics. The timeout of
+/// `repl backup save` is longer.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20 * 60);
 
-/// How long it waits for a node that can't catch up: longer than an election.
+/// How long a backup waits while its node is unable to catch up. This is longer than an election takes.
 const CATCH_UP_PAUSE_MAX: Duration = Duration::from_secs(5);
 const _: () = assert!(CATCH_UP_PAUSE_MAX.as_secs() > DOWN_AFTER.as_secs(), "a lost majority is noticed first");
 
-/// How long it waits for a leader that is heard, but too busy to confirm what is committed.
+/// How long a backup waits for a leader that is in contact, but too busy to confirm the commit index.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(60);
 
 /// What to do about a backup that is being read.
@@ -31,10 +36,16 @@ pub(crate) enum Stall {
     End,
 }
 
-/// `idle` is the time since the reader took its last chunk.
+/// Decides whether to report or end a backup. `idle` is the time since its reader took the last chunk.
 pub(crate) fn stall(idle: Duration, headroom: Headroom) -> Option<Stall> {
     let limit = if headroom == Headroom::Plenty { ENDED_AFTER } else { ENDED_WITHOUT_SPACE_AFTER };
-    if idle >= limit { Some(Stall::End) } else { (idle >= STALLED_AFTER).then_some(Stall::Report) }
+    if idle >= limit {
+        Some(Stall::End)
+    } else if idle >= STALLED_AFTER {
+        Some(Stall::Report)
+    } else {
+        None
+    }
 }
 
 /// Why a node can't catch up for a backup.
@@ -54,22 +65,22 @@ pub(crate) enum CatchUpError {
     NoRoomForSnapshot,
 }
 
-/// The wait of one backup for a node that is behind.
+/// Decides how long one backup waits for a node that lags behind the leader.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     began: Instant,
     /// When the node was last able to catch up.
-    under_way_at: Instant,
+    last_unblocked_at: Instant,
     was_confirmed: bool,
 }
 
 impl CatchUp {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { began: now, under_way_at: now, was_confirmed: false }
+        Self { began: now, last_unblocked_at: now, was_confirmed: false }
     }
 
-    /// Returns whether to keep waiting. If not, there is no leader, and the backup takes what the node has. `is_confirmed`: a
-    /// leader has just said what is committed.
+    /// Returns whether to keep waiting. `false` means that there is no leader, so the backup uses the data that the
+    /// node has. `is_confirmed` says whether a leader has just confirmed the commit index.
     pub(crate) fn step(
         &mut self,
         cluster: &ClusterState,
@@ -78,21 +89,31 @@ impl CatchUp {
     ) -> Result<bool, CatchUpError> {
         self.was_confirmed |= is_confirmed;
         let waited = cluster.now - self.began;
-        // A node learns that voters have exited before it misses their leader.
+        if waited >= CATCH_UP_MAX {
+            return Err(CatchUpError::StillBehind);
+        }
+
+        // Check the majority too, because a node notices that voters have exited before it notices the loss of its
+        // leader.
         let follows_leader = cluster.is_writable() && cluster.has_majority(Member::responds);
-        let obstacle = match () {
-            () if waited >= CATCH_UP_MAX => return Err(CatchUpError::StillBehind),
-            () if !cluster.local.can_store() => CatchUpError::CannotStore,
-            () if has_refused_snapshot => CatchUpError::NoRoomForSnapshot,
-            () if !follows_leader => CatchUpError::CutOff,
-            () if !self.was_confirmed && waited >= CONFIRMATION_MAX => return Err(CatchUpError::Unconfirmed),
-            () => {
-                self.under_way_at = cluster.now;
-                return Ok(true);
-            }
+        let obstacle = if !cluster.local.can_store() {
+            CatchUpError::CannotStore
+        } else if has_refused_snapshot {
+            CatchUpError::NoRoomForSnapshot
+        } else if !follows_leader {
+            CatchUpError::CutOff
+        } else if !self.was_confirmed && waited >= CONFIRMATION_MAX {
+            return Err(CatchUpError::Unconfirmed);
+        } else {
+            self.last_unblocked_at = cluster.now;
+            return Ok(true);
         };
-        let waits = cluster.now - self.under_way_at < CATCH_UP_PAUSE_MAX;
-        if !waits && (follows_leader || is_confirmed) { Err(obstacle) } else { Ok(waits) }
+
+        if cluster.now - self.last_unblocked_at < CATCH_UP_PAUSE_MAX {
+            return Ok(true);
+        }
+        let has_leader = follows_leader || is_confirmed;
+        if has_leader { Err(obstacle) } else { Ok(false) }
     }
 }
 

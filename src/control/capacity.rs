@@ -1,11 +1,12 @@
 //! Refuses publishes before disks are full, so that whatever frees space still works.
 //!
-//! Each node reports how much it can still write above its disk's *watermark*. All nodes write the same log, so the node that
-//! takes a publish knows how much of that they have used up since. It refuses when those with room are no majority. A single
-//! small disk stops no writes: it fills, and its node drops out, as any failed one.
+//! Each node reports its free space above its disk's *watermark*. All nodes write the same log, so the node that
+//! receives a publish can estimate how much of that space they have used since their reports. It refuses the publish
+//! unless a majority of the voters has room. A single small disk therefore stops no writes: it fills up, and its node
+//! drops out like any other failed node.
 //!
-//! Deleting, changing and expiring topics free space only after a checkpoint has taken some. So they are admitted in portions,
-//! which shrink with the free space of a majority.
+//! Deleting, changing and expiring topics first uses space for a checkpoint, and frees space only afterwards. Such
+//! changes are therefore admitted in *portions*, whose size depends on the free space of a majority.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,20 +15,22 @@ use crate::consensus::{FreeSpace, Headroom};
 use crate::domain::NodeId;
 use crate::storage::Space;
 
-/// The watermark is an eighth of a disk, but no more than the publishes in flight, two checkpoints and a compaction can take.
+/// The watermark is an eighth of the disk, up to this limit. The limit covers the publishes in flight, two checkpoints
+/// and a compaction.
 const WATERMARK_BYTES_MAX: u64 = 512 * 1024 * 1024;
 const WATERMARK_DIVISOR: u64 = 8;
 
-/// A published byte takes this many at first: one in the log, and one in the store.
+/// Each published byte is initially on disk twice: in the log, and in the store.
 const COPIES: u64 = 2;
 
-/// Space is reported as low when the stored messages can't grow by this fraction.
+/// Space is reported as low when the stored messages can't grow by a quarter.
 const GROWTH_DIVISOR: u64 = 4;
 
-/// What a changed row takes in a checkpoint, about.
+/// The approximate size of a changed row in a checkpoint.
 const ROW_BYTES: u64 = 256;
 
-/// Changes may take this fraction of the room in each interval. Other nodes report theirs after five.
+/// Changes may use an eighth of the available space per interval. This leaves a margin, since other nodes only report
+/// their free space every five intervals.
 const PORTION_DIVISOR: u64 = 8;
 
 /// The disk of a node, in bytes.
@@ -36,7 +39,7 @@ const PORTION_DIVISOR: u64 = 8;
 pub(crate) struct Disk {
     pub(crate) free: u64,
     pub(crate) size: u64,
-    /// What is left above the watermark after the next checkpoint.
+    /// The free space that will remain above the watermark after the next checkpoint.
     spare: u64,
 }
 
@@ -46,11 +49,15 @@ impl Disk {
         Self { spare: free.saturating_sub(disk.watermark() + unstored), ..disk }
     }
 
-    /// How many rows may change in an interval, beside those that have. Half of the watermark is for rewriting segments, but changes
-    /// go on slowly within it, and whatever messages are yet to be stored: they may be the only way to more room.
+    /// How many rows may change in one interval, in addition to the `changed_rows` that await a checkpoint.
+    ///
+    /// Half of the watermark is reserved for rewriting segments. Changes continue slowly even within that reserve, and
+    /// regardless of messages that have yet to be stored, because they may be the only way to free space.
     fn portion(self, changed_rows: u64) -> u64 {
         let room = self.free.saturating_sub(changed_rows * ROW_BYTES);
-        room.saturating_sub(self.watermark() / 2).max(room / PORTION_DIVISOR).div_ceil(PORTION_DIVISOR * ROW_BYTES)
+        let above_reserve = room.saturating_sub(self.watermark() / 2);
+        let usable = above_reserve.max(room / PORTION_DIVISOR);
+        usable.div_ceil(PORTION_DIVISOR * ROW_BYTES)
     }
 
     /// The room for the log and the store. `refused_bytes` is the size of a publish that should fit.
@@ -63,7 +70,7 @@ impl Disk {
         FreeSpace { free_bytes: self.free, bytes_above_watermark: self.spare, headroom }
     }
 
-    /// Whether the operator should be warned, with so many bytes of stored messages.
+    /// Whether to warn the operator of low disk space. `kept` is the size of the stored messages in bytes.
     pub(crate) fn is_low(self, kept: u64) -> bool {
         self.spare < self.watermark() + kept / GROWTH_DIVISOR
     }
@@ -81,13 +88,13 @@ pub(crate) struct DiskReading {
 }
 
 impl DiskReading {
-    /// The disk once the log has `written` this much.
+    /// Estimates the state of the disk once the log has written a total of `written` bytes.
     pub(crate) fn after(self, written: u64) -> Disk {
         let used = COPIES * written.saturating_sub(self.written_bytes);
         Disk { spare: self.disk.spare.saturating_sub(used), ..self.disk }
     }
 
-    /// How much the log has written when the disk reaches its watermark.
+    /// The total number of bytes that the log will have written when the disk reaches its watermark.
     fn full_at(self) -> u64 {
         self.written_bytes + self.disk.spare / COPIES
     }
@@ -96,7 +103,7 @@ impl DiskReading {
 /// Why a publish is refused. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NoRoom {
-    /// The disks of these voters are at their watermark, and all others together are no majority.
+    /// The disks of these voters are at their watermark, and the remaining voters are not a majority.
     Disks(Vec<NodeId>),
     /// Only a minority of the disks is at its watermark, but these voters are down. Their return ends the shortage.
     VotersDown(Vec<NodeId>),
@@ -104,12 +111,12 @@ pub(crate) enum NoRoom {
     Total(u64),
 }
 
-/// Whether the operator should be warned that so many bytes of messages are close to `--max-total-bytes`.
+/// Whether to warn the operator that the `kept` bytes of messages are close to `--max-total-bytes`.
 pub(crate) fn is_near_total(kept: u64, total_max: u64) -> bool {
     kept + kept / GROWTH_DIVISOR > total_max
 }
 
-/// Whether a node's disk is beyond its watermark once the log has `written` this much.
+/// Whether a node's free space is below its watermark once the log has written a total of `written` bytes.
 pub(super) fn is_full(member: &Member, written: u64) -> bool {
     member.disk.is_some_and(|reading| written > reading.full_at())
 }
@@ -119,7 +126,8 @@ pub(crate) fn first_full_at(cluster: &ClusterState) -> u64 {
     cluster.voters().filter_map(|voter| voter.disk).map(DiskReading::full_at).min().unwrap_or(u64::MAX)
 }
 
-/// Why the log may not grow until it has `written` this much. Without a full disk, missing voters are Raft's concern.
+/// Why the log may not reach a total of `written` bytes, or `None` if it may. If no disk is full, a missing majority is
+/// left for Raft to report.
 pub(crate) fn disk_shortage(cluster: &ClusterState, written: u64) -> Option<NoRoom> {
     let full = cluster.voter_ids(|voter| replicates(voter) && is_full(voter, written));
     if full.is_empty() || cluster.has_majority(|voter| replicates(voter) && !is_full(voter, written)) {
@@ -131,17 +139,23 @@ pub(crate) fn disk_shortage(cluster: &ClusterState, written: u64) -> Option<NoRo
     }
 }
 
-/// The largest [portion](Disk::portion) that a majority has room for. Other nodes don't report what they have yet to store.
+/// The largest [portion](Disk::portion) that a majority has room for. Rows that await a checkpoint are only known for
+/// this node.
 pub(crate) fn portion_of_majority(cluster: &ClusterState, own_changed_rows: u64) -> u64 {
     let portion = |voter: &Member| {
+        if !replicates(voter) {
+            return None;
+        }
         let rows = if voter.id == cluster.node { own_changed_rows } else { 0 };
-        replicates(voter).then(|| voter.disk.map_or(u64::MAX, |reading| reading.disk.portion(rows)))
+        Some(voter.disk.map_or(u64::MAX, |reading| reading.disk.portion(rows)))
     };
+
     let fits = |rows: &u64| cluster.has_majority(|voter| portion(voter) >= Some(*rows));
     cluster.voters().filter_map(portion).filter(fits).max().unwrap_or(u64::MAX)
 }
 
-/// Whether a node's last report of its disk counts. A node that is only slow to answer polls still stores entries.
+/// Whether a node is assumed to store new entries, so that its last disk report applies. This includes a node that is
+/// only slow to answer polls.
 fn replicates(member: &Member) -> bool {
     member.status.is_some() && member.state != NodeState::Down
 }

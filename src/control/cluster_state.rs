@@ -71,14 +71,15 @@ pub(crate) struct Member {
     pub(crate) down_reason: Option<DownReason>,
     /// `None` if the node has not responded since this one was started.
     pub(crate) status: Option<Arc<Status>>,
-    /// `None` if the node's release sends none. For this node, it has only the fields about waiting clients.
+    /// The node's last health report, or `None` if its release sends none. For this node, only the fields about waiting
+    /// clients are set.
     pub(crate) report: Option<Arc<HealthReport>>,
     /// How many messages the node was behind the most advanced one when it responded.
     pub(crate) lag: u64,
-    /// The number of open streams. For a release that doesn't report them, that of connections.
+    /// The number of open streams, or of connections if the node's release doesn't report streams.
     pub(crate) streams: u64,
     pub(crate) disk: Option<DiskReading>,
-    /// The newest data format that the node can read, as it last told this one, perhaps before a restart.
+    /// The newest data format that the node has said it can read. The value may be from before a restart.
     pub(crate) reported_format: Option<u8>,
 }
 
@@ -86,11 +87,11 @@ pub(crate) struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     Up,
-    /// It has missed two requests, or has not responded yet.
+    /// The node has missed two polls, or has not responded yet.
     Suspect,
-    /// Nothing was heard from it for three seconds; or it was draining, and has missed two requests.
+    /// The node has been silent for three seconds, or has missed two polls after it began to drain.
     Down,
-    /// It responds, and is about to stop.
+    /// The node responds, but is about to stop.
     Draining,
 }
 
@@ -134,7 +135,7 @@ impl ClusterState {
         self.members.iter().find(|member| member.role == Role::Leader)
     }
 
-    /// Whether this node takes itself for the leader, even if it has lost its majority.
+    /// Whether this node considers itself the leader, even if it has lost its majority.
     pub(crate) fn is_leader(&self) -> bool {
         self.local.raft.leader == Some(self.node)
     }
@@ -149,8 +150,11 @@ impl ClusterState {
     /// Whether this node hears from a leader that can commit, or is that leader.
     pub(super) fn has_committing_leader(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
+        if leader.id == self.node {
+            return self.stalled_term().is_none();
+        }
+
         match &leader.report {
-            _ if leader.id == self.node => self.stalled_term().is_none(),
             Some(report) => report.stalled_term != Some(self.local.raft.term),
             None => self.has_majority(Member::responds),
         }
@@ -159,10 +163,10 @@ impl ClusterState {
     /// The current term, if this node is its leader and can't commit.
     pub(crate) fn stalled_term(&self) -> Option<u64> {
         let local = &self.local;
-        // With a long election timeout, lost voters are known before Raft gives up.
+        // With a long election timeout, the failure detector notices lost voters before Raft does.
         let has_quorum = !local.is_leaderless && self.has_majority(|voter| !voter.is_lost());
         let can_commit = has_quorum && local.can_store() && !local.are_commits_stalled;
-        (self.is_leader() && !can_commit).then_some(local.raft.term)
+        if self.is_leader() && !can_commit { Some(local.raft.term) } else { None }
     }
 }
 

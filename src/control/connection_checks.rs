@@ -15,7 +15,7 @@ use crate::health::Finding;
 
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// This is longer than the timeout of a handshake, whose error says more.
+/// The timeout of a check. It exceeds the handshake's own timeout, which gives a more specific error.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How many checks must fail in a row. A restart or a lost packet may fail a single one.
@@ -37,11 +37,11 @@ impl ConnectionChecks {
     /// Takes the failures of one round of checks, and returns those that have lasted long enough to be reported.
     pub(crate) fn step(&mut self, mut failures: ConnectionFailures) -> ConnectionFailures {
         let previous = mem::take(&mut self.consecutive_failures);
-        failures.retain(|node, _| {
-            let count = previous.get(node).unwrap_or(&0) + 1;
-            self.consecutive_failures.insert(*node, count);
-            count >= FAILURES_MIN
-        });
+        for node in failures.keys() {
+            self.consecutive_failures.insert(*node, previous.get(node).unwrap_or(&0) + 1);
+        }
+
+        failures.retain(|node, _| self.consecutive_failures.get(node).is_some_and(|count| *count >= FAILURES_MIN));
         failures
     }
 }
@@ -67,7 +67,8 @@ pub(super) fn connection_findings(cluster: &ClusterState) -> BTreeMap<NodeId, Fi
         }
     }
 
-    // A learner's failure costs no redundancy. Of two voters, the one with more failures is the likely cause.
+    // Blame a learner if one is involved, since that costs no redundancy. Between two voters, blame the one with more
+    // failures.
     let suspicion = |node: &&Member| {
         let involved = failures.iter().filter(|(caller, voter, _)| caller.id == node.id || voter.id == node.id);
         (!node.is_voter(), involved.count(), node.id)

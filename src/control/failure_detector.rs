@@ -45,7 +45,8 @@ pub(crate) struct FailureDetector {
 pub(crate) struct Reply {
     pub(crate) status: Arc<Status>,
     pub(crate) report: Option<Arc<HealthReport>>,
-    /// The newest position in the cluster at the time of the poll. Lag is measured against it, since the reply ages.
+    /// The newest position in the cluster at the time of the poll. Lag is measured against this position, so that it
+    /// doesn't grow as the reply ages.
     pub(crate) newest: Position,
     /// How much this node's log had written at the time of the poll.
     pub(crate) written_bytes: u64,
@@ -64,21 +65,20 @@ struct Peer {
     start_phase: Option<StartPhase>,
     /// Since when no connection to the peer can be opened.
     unreachable_since: Option<Instant>,
-    /// The error of those attempts, once the peer is known to have been running meanwhile.
+    /// The connection error, if the peer can't be reached although its own traffic still arrives.
     one_way: Option<String>,
 }
 
 impl FailureDetector {
     pub(crate) fn new(now: Instant) -> Self {
-        let zero = Duration::ZERO;
         Self {
             peers: BTreeMap::new(),
             last_tick: now,
-            paused: zero,
-            leaderless_for: zero,
-            stalled_for: zero,
+            paused: Duration::ZERO,
+            leaderless_for: Duration::ZERO,
+            stalled_for: Duration::ZERO,
             committed: None,
-            replication_stalled_for: zero,
+            replication_stalled_for: Duration::ZERO,
             applied: 0,
         }
     }
@@ -147,8 +147,10 @@ impl FailureDetector {
     /// A node that sends traffic between two failed attempts is running, but can't be reached at its address.
     pub(crate) fn record_unreachable(&mut self, node: NodeId, cause: String, heard: Option<Instant>, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
+        let unreachable_since = *peer.unreachable_since.get_or_insert(now);
+
         // The last traffic of a node that exits may still be on its way.
-        if heard > Some(*peer.unreachable_since.get_or_insert(now) + POLL_INTERVAL) {
+        if heard.is_some_and(|heard| heard > unreachable_since + POLL_INTERVAL) {
             peer.one_way = Some(cause);
         }
     }
@@ -156,7 +158,8 @@ impl FailureDetector {
     /// Whether a node is polled at every tick: it has never responded, or it is a leader that can't commit.
     pub(crate) fn is_urgent(&self, member: &Member) -> bool {
         let has_failed = self.peers.get(&member.id).is_some_and(|peer| peer.failure.is_some());
-        member.status.is_none() || !has_failed && member.reports(|report| report.stalled_term.is_some())
+        let is_stalled_leader = !has_failed && member.reports(|report| report.stalled_term.is_some());
+        member.status.is_none() || is_stalled_leader
     }
 
     /// The newest position that another node has reported.
@@ -164,7 +167,8 @@ impl FailureDetector {
         self.peers.values().filter_map(|peer| Some(peer.reply.as_ref()?.status.position)).max().unwrap_or_default()
     }
 
-    /// Adds what is known here to a snapshot. Problems are reported after a delay, but end at once.
+    /// Adds the detector's observations to a cluster state. Problems are reported after a delay, but cleared
+    /// immediately.
     pub(crate) fn complete(&self, cluster: &mut ClusterState) {
         cluster.local.paused = self.paused;
         cluster.local.is_leaderless = self.leaderless_for >= LEADERLESS_AFTER && cluster.leader().is_none();
@@ -172,6 +176,7 @@ impl FailureDetector {
             self.stalled_for >= STALLED_AFTER && cluster.local.raft.committed == self.committed;
         cluster.local.is_replication_stalled =
             self.replication_stalled_for >= REPLICATION_STALLED_AFTER && cluster.local.applied == self.applied;
+
         let now = self.running_until(cluster.now);
         for member in &mut cluster.members {
             if let Some(peer) = self.peers.get(&member.id) {
@@ -205,6 +210,7 @@ impl Peer {
     fn describe(&self, member: &mut Member, now: Instant) {
         member.silence = now - self.last_contact;
         member.status_age = now - self.replied_at;
+
         let is_draining = self.reply.as_ref().is_some_and(|reply| reply.status.draining);
         let is_overdue = self.reply.is_none() || member.status_age >= SUSPECT_AFTER;
         member.state = match (is_overdue, is_draining) {
@@ -214,13 +220,14 @@ impl Peer {
             (false, true) => NodeState::Draining,
             (false, false) => NodeState::Up,
         };
-        member.down_reason = (!member.responds()).then(|| self.down_reason(member.silence));
+        member.down_reason = if member.responds() { None } else { Some(self.down_reason(member.silence)) };
 
         let Some(Reply { status, report, newest, written_bytes }) = &self.reply else { return };
         member.status = Some(Arc::clone(status));
         member.report.clone_from(report);
         member.reported_format = Some(status.format);
         member.lag = newest.get().saturating_sub(status.position.get());
+
         let counters = report.as_ref().and_then(|report| report.counters.as_ref());
         member.streams = counters.map_or(status.connections, |counters| counters.streams);
         let disk = report.as_ref().and_then(|report| report.disk);
@@ -231,6 +238,7 @@ impl Peer {
         if let Some(phase) = self.start_phase {
             return DownReason::Starting(phase);
         }
+
         match self.one_way.clone().map(DownReason::OneWay).or_else(|| self.failure.clone()) {
             None | Some(DownReason::Unreachable(_)) if silence < POLL_INTERVAL => DownReason::Slow,
             reason => reason.unwrap_or(DownReason::Unreachable(None)),
@@ -276,11 +284,13 @@ mod tests {
             Self { detector, heard: Some(cluster.now), cluster, sends }
         }
 
-        /// Runs for so many tenths of a second, and returns the peer.
+        /// Advances the time by `tenths` tenths of a second, and returns the peer.
         fn run(&mut self, tenths: u32) -> &Member {
             for _ in 0..tenths {
                 self.cluster.now += SECOND / 10;
-                self.heard = self.sends.then_some(self.cluster.now).or(self.heard);
+                if self.sends {
+                    self.heard = Some(self.cluster.now);
+                }
                 self.detector.tick(&self.cluster, |_| self.heard);
             }
             self.detector.complete(&mut self.cluster);

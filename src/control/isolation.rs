@@ -25,12 +25,12 @@ const ASK_AFTER: Duration = Duration::from_secs(5);
 /// Clients spread their moves over a third of this window.
 pub(crate) const ASK_WINDOW: Duration = Duration::from_secs(3);
 
-/// When streams are closed if another node is known to be ready.
+/// How long a problem must last before streams are closed, if another node is known to be ready.
 const CLOSE_AFTER: Duration = Duration::from_secs(10);
 
-// Neither an election nor the last report of a dead node moves anybody.
+// No client is asked to move because of a mere election, or because of the outdated report of a dead node.
 const _: () = assert!(ASK_AFTER.as_millis() > LEADERLESS_AFTER.as_millis() + SUSPECT_AFTER.as_millis());
-// Members move in time even if a firewall makes this node look as if it had exited.
+// Presence members move before their grace period ends, even if a firewall makes this node look as if it had exited.
 const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < RETURN_SHORT.as_secs());
 const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < CLOSE_AFTER.as_secs());
 
@@ -79,7 +79,7 @@ impl Isolation {
 
         let decision = Evacuation { members: self.decide_members(cluster), others: self.decide_others(cluster) };
         let previous = mem::replace(&mut self.decision, decision);
-        (decision != previous).then_some(decision)
+        if decision == previous { None } else { Some(decision) }
     }
 
     fn decide_members(&mut self, cluster: &ClusterState) -> StreamAction {
@@ -99,14 +99,14 @@ impl Isolation {
     fn decide_others(&mut self, cluster: &ClusterState) -> StreamAction {
         // A node that applies entries is delivering, however slow it is and however many heartbeats it misses.
         let has_applied = mem::replace(&mut self.applied, cluster.local.applied) != cluster.local.applied;
-        let delivers = has_applied || cluster.has_committing_leader() && !cluster.local.is_replication_stalled;
+        let delivers = has_applied || (cluster.has_committing_leader() && !cluster.local.is_replication_stalled);
 
         let has_ready_peer = cluster.others().any(is_ready);
         let is_cut_off = cluster.has_majority(is_out_of_reach);
         let possible_for = self.possibly_left_behind.measure(cluster, !delivers && (has_ready_peer || is_cut_off));
         let certain_for = self.certainly_left_behind.measure(cluster, !delivers && has_ready_peer);
 
-        if certain_for >= CLOSE_AFTER || self.closes_when_cut_off && possible_for >= CLIENT_SILENCE_MAX {
+        if certain_for >= CLOSE_AFTER || (self.closes_when_cut_off && possible_for >= CLIENT_SILENCE_MAX) {
             StreamAction::Close
         } else if possible_for >= ASK_AFTER {
             StreamAction::Ask

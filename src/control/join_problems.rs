@@ -11,13 +11,13 @@ const WARN_AFTER: Duration = Duration::from_secs(8);
 /// How often the same problem is logged. An address that was not tried for this long is forgotten.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often an address is logged whose problem keeps changing.
+/// The minimum interval between log lines for an address whose problem keeps changing.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A cause, with the setting to check.
+/// Why joining through an address has failed. The text names the setting to check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum JoinProblem {
-    /// It also occurs while the other node is starting.
+    /// A problem that also occurs while the other node is merely starting.
     Transient(String),
     Misconfiguration(String),
 }
@@ -47,20 +47,23 @@ impl JoinProblems {
         Self { started, latest: BTreeMap::new(), logged: BTreeMap::new() }
     }
 
-    /// Returns the level at which to log the problem, if that is due.
+    /// Records a problem. Returns the level at which to log it, or `None` if it shouldn't be logged now.
     pub(crate) fn record(&mut self, address: &str, problem: &JoinProblem, now: Instant) -> Option<LogLevel> {
         self.latest.retain(|_, (_, at)| now - *at < REPEAT_INTERVAL);
         self.logged.retain(|_, (.., at)| now - *at < REPEAT_INTERVAL);
         self.latest.insert(address.to_owned(), (problem.clone(), now));
+
         let is_expected = matches!(problem, JoinProblem::Transient(_)) && now - self.started < WARN_AFTER;
         let level = if is_expected { LogLevel::Info } else { LogLevel::Warn };
         let is_due = self.logged.get(address).is_none_or(|(last, last_level, at)| {
-            level > *last_level || last != problem && now - *at >= CHANGE_INTERVAL
+            level > *last_level || (last != problem && now - *at >= CHANGE_INTERVAL)
         });
-        is_due.then(|| {
-            self.logged.insert(address.to_owned(), (problem.clone(), level, now));
-            level
-        })
+        if !is_due {
+            return None;
+        }
+
+        self.logged.insert(address.to_owned(), (problem.clone(), level, now));
+        Some(level)
     }
 
     pub(crate) fn clear(&mut self, address: &str) {
@@ -84,7 +87,7 @@ mod tests {
     use super::*;
     use crate::control::testing::SECOND;
 
-    /// What is logged in so many seconds, and when.
+    /// Records a problem once a second, and returns the second and the level of each log line.
     fn logged(seconds: u32, problem: impl Fn(u32) -> JoinProblem) -> Vec<(u32, LogLevel)> {
         let started = Instant::now();
         let mut problems = JoinProblems::new(started);

@@ -20,14 +20,14 @@ const REMOVED_NODE_WARNING_TTL: Duration = Duration::from_secs(300);
 /// How far the clock of each node is from cluster time.
 pub(crate) type ClockOffsets = BTreeMap<NodeId, ClockOffset>;
 
-/// The cluster states that a monitor gets must have this node's complete report.
+/// Tracks the cluster's health over time. Each [`ClusterState`] passed to it must include this node's complete report.
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     pub(crate) event_log: EventLog,
     pub(crate) history: LoadHistory,
     removals: Removals,
-    /// For each removed node, when this one first saw that.
-    removed_by: BTreeMap<NodeId, Timestamp>,
+    /// When this node first noticed the removal of each former member.
+    removal_noticed_at: BTreeMap<NodeId, Timestamp>,
     /// Removed nodes that have tried to come back, and when.
     returned: BTreeMap<NodeId, (Instant, Finding)>,
     /// The nodes that were overloaded at their last report.
@@ -43,21 +43,24 @@ impl Monitor {
         removed: &[NodeId],
         time: Timestamp,
     ) -> Vec<Event> {
-        // A node that joins knows nothing yet.
+        // A node that is still joining knows nothing about the cluster yet.
         if cluster.member(cluster.node).is_none() {
             return Vec::new();
         }
+
         self.returned.retain(|_, (at, _)| cluster.now - *at < REMOVED_NODE_WARNING_TTL);
         for member in &cluster.members {
             self.removals.observe_member(member.id, member.responds(), cluster.now);
         }
         for node in removed {
             self.removals.observe_removed(*node, cluster.now);
-            self.removed_by.entry(*node).or_insert(time);
+            self.removal_noticed_at.entry(*node).or_insert(time);
         }
+
         let observations = self.observations(cluster, clocks);
         let mut events = self.event_log.update(&observations, &Health::of(&observations), time);
         events.extend(self.overload_events(cluster, time));
+
         let responding = cluster.members.iter().filter(|member| member.responds());
         let counters = responding.filter_map(|member| Some((member.id, member.report.as_ref()?.counters.clone()?)));
         self.history.add(counters.collect(), self.event_log.status(), time);
@@ -84,9 +87,9 @@ impl Monitor {
         self.returned.values().map(|(_, finding)| finding.clone())
     }
 
-    /// The last of the `removed` nodes, and a time by which it was removed.
+    /// The most recently removed of these nodes, and an upper bound on the time of its removal.
     pub(crate) fn last_removal(&self, removed: Vec<NodeId>, time: Timestamp) -> Option<(NodeId, Timestamp)> {
-        let with_time = |node: NodeId| (node, self.removed_by.get(&node).copied().unwrap_or(time));
+        let with_time = |node: NodeId| (node, self.removal_noticed_at.get(&node).copied().unwrap_or(time));
         removed.into_iter().map(with_time).max_by_key(|(_, time)| *time)
     }
 
@@ -113,11 +116,14 @@ impl Monitor {
         // The position of the newest message a few seconds ago.
         let lag_threshold = self.history.lag_threshold_position();
         let connection_findings = connection_findings(cluster);
+
         let observe = |member: &Member| {
             let is_ephemeral = member.kind == NodeKind::Ephemeral;
             // Ephemeral nodes start all the time, and copying the data is a normal part of that.
             let is_copying = is_ephemeral && member.reports(|report| report.counters.is_none());
             let is_behind = member.status.as_ref().is_some_and(|status| status.position.get() < lag_threshold);
+            let lags = is_behind && member.lag > 0 && !is_copying;
+
             let reported = member.report.iter().flat_map(|report| report.findings.clone());
             let link = link_finding(cluster, member).or_else(|| connection_findings.get(&member.id).cloned());
             ObservedNode {
@@ -129,13 +135,14 @@ impl Monitor {
                 down_reason: down_reason(cluster, member),
                 has_leader_contact: is_copying || !member.reports(|report| report.leaderless),
                 has_room: !is_full(member, cluster.local.written_bytes + 1),
-                lag: (is_behind && member.lag > 0 && !is_copying).then_some(member.lag),
+                lag: if lags { Some(member.lag) } else { None },
                 clock_offset: clocks.get(&member.id).copied(),
                 stream_connections: member.report.as_deref().and_then(HealthReport::stream_connections),
                 access: member.report.as_ref().and_then(|report| report.access.clone()),
                 findings: reported.chain(link).collect(),
             }
         };
+
         Observations {
             node: cluster.node,
             leader: cluster.leader().map(|leader| leader.id),
@@ -157,7 +164,8 @@ pub(crate) fn failed_links(cluster: &ClusterState) -> BTreeMap<u64, LinkFailure>
     cluster.others().filter_map(|peer| Some((peer.id.get(), failure(peer)?))).collect()
 }
 
-/// Why a node doesn't respond. A joining node calls only its seed and the leader, so only they may know that it is running.
+/// Why a node doesn't respond. This also consults the other nodes' reports: a joining node calls only its seed and the
+/// leader, so they may be the only ones to know that it is running.
 fn down_reason(cluster: &ClusterState, member: &Member) -> Option<DownReason> {
     let own = member.down_reason.clone()?;
     if matches!(own, DownReason::Starting(_)) {
@@ -173,12 +181,16 @@ fn down_reason(cluster: &ClusterState, member: &Member) -> Option<DownReason> {
 /// The finding about a node that can't call a voter although this node can. A report may be older than that voter's restart, so
 /// the link counts as broken only if it works one way, or if both ends say so.
 fn link_finding(cluster: &ClusterState, caller: &Member) -> Option<Finding> {
-    let report = caller.report.as_ref().filter(|report| !report.leaderless)?;
+    let report = caller.report.as_ref()?;
+    if report.leaderless {
+        return None;
+    }
+
     cluster.voters().filter(|voter| voter.responds()).find_map(|voter| {
         let failure = report.failed_links.get(&voter.id.get())?;
         let confirms = |other: &HealthReport| !other.leaderless && other.failed_links.contains_key(&caller.id.get());
-        (failure.is_one_way || voter.reports(confirms))
-            .then(|| Finding::peer_unreachable(caller.id, voter.id, failure.cause.clone()))
+        let is_broken = failure.is_one_way || voter.reports(confirms);
+        if is_broken { Some(Finding::peer_unreachable(caller.id, voter.id, failure.cause.clone())) } else { None }
     })
 }
 

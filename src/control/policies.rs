@@ -1,7 +1,8 @@
-//! When the policies that the nodes' settings declare are set.
+//! Decides when to set the policies that the nodes declare in their settings.
 //!
-//! Each node reports a digest of its declarations. The leader sets its own only while every node that isn't down reports the same.
-//! Those are a majority, and two majorities share a node: so the nodes that a rollout has yet to reach never set the old ones again.
+//! Each node reports a digest of its declared policies. The leader sets its own policies only while all nodes that
+//! aren't down report the same digest, and form a majority. Any two majorities share a node, so nodes that still have
+//! the old settings can never restore the old policies during a rollout.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use super::{ClusterState, Member, NodeState};
 use crate::domain::NodeId;
 use crate::health::Finding;
 
-/// The pause after a refusal, which is an entry in the log.
+/// The delay before a refused policy is proposed again. Each attempt adds an entry to the Raft log.
 const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
 /// A rollout that reaches no further node within so many drain windows has stalled.
@@ -19,7 +20,8 @@ const STALLED_AFTER_WINDOWS: u32 = 6;
 
 #[derive(Debug)]
 pub(crate) struct PolicyRollout {
-    /// The digest of this node's declarations. `None` without any, as older releases report it.
+    /// The digest of this node's declared policies. It is `None` if there are none, which is also what older releases
+    /// report.
     pub(crate) digest: Option<[u8; 8]>,
     /// Why the declared policies are not set, and since when.
     obstacle: Option<(Obstacle, Instant)>,
@@ -29,7 +31,7 @@ pub(crate) struct PolicyRollout {
 enum Obstacle {
     /// These nodes declare other policies, or none.
     Disagreement(Vec<NodeId>),
-    /// The cluster has refused one, with this cause.
+    /// The cluster has refused a declared policy for this reason.
     Refusal(String),
 }
 
@@ -38,22 +40,27 @@ impl PolicyRollout {
         Self { digest, obstacle: None }
     }
 
-    /// Returns whether this node sets the next declared policy now. `is_complete`: the state has all of them.
+    /// Returns whether this node should set the next declared policy now. `is_complete` says whether all of them are
+    /// already set.
     pub(crate) fn step(&mut self, cluster: &ClusterState, is_complete: bool) -> bool {
         let differs = |node: &&Member| node.responds() && !node.reports(|report| report.policies == self.digest);
         let differing: Vec<_> = cluster.others().filter(differs).map(|node| node.id).collect();
         if !is_complete && !differing.is_empty() {
             let obstacle = Obstacle::Disagreement(differing);
-            self.obstacle.take_if(|(known, _)| *known != obstacle);
-            self.obstacle.get_or_insert((obstacle, cluster.now));
+            let is_new = self.obstacle.as_ref().is_none_or(|(known, _)| *known != obstacle);
+            if is_new {
+                self.obstacle = Some((obstacle, cluster.now));
+            }
             return false;
         }
+
         let all_agree =
             cluster.has_majority(Member::responds) && cluster.others().all(|node| node.state != NodeState::Suspect);
         let may_set = !is_complete && all_agree && cluster.is_leader();
         if may_set && let Some((Obstacle::Refusal(_), at)) = self.obstacle {
             return cluster.now - at >= RETRY_AFTER_REFUSAL;
         }
+
         self.obstacle = None;
         may_set
     }
@@ -62,7 +69,7 @@ impl PolicyRollout {
         self.obstacle = Some((Obstacle::Refusal(cause), now));
     }
 
-    /// Whether the declared policies are known not to be set for now.
+    /// Whether a disagreement or a refusal currently keeps the declared policies from being set.
     pub(crate) fn is_blocked(&self) -> bool {
         self.obstacle.is_some()
     }
@@ -71,7 +78,7 @@ impl PolicyRollout {
         match self.obstacle.as_ref()? {
             (Obstacle::Disagreement(others), since) => {
                 let has_stalled = (cluster.now - *since) / STALLED_AFTER_WINDOWS >= drain_window;
-                has_stalled.then(|| Finding::policies_differ(cluster.node, others))
+                if has_stalled { Some(Finding::policies_differ(cluster.node, others)) } else { None }
             }
             (Obstacle::Refusal(cause), _) => Some(Finding::policy_refused(cause.clone())),
         }
@@ -102,7 +109,7 @@ mod tests {
         let mut rollout = PolicyRollout::new(DIGEST);
         let reported_at = (0..100).find(|second| {
             cluster.now += SECOND;
-            report(&mut cluster, 2).policies = DIGEST.filter(|_| *second >= 5);
+            report(&mut cluster, 2).policies = if *second >= 5 { DIGEST } else { None };
             rollout.step(&cluster, false);
             rollout.finding(&cluster, SECOND).is_some()
         });

@@ -1,7 +1,8 @@
-//! Whether a node is ready: to serve, and for the next node to be stopped.
+//! Whether a node is ready to serve, and whether a rollout may stop the next node.
 //!
-//! Orchestrators stop the next node as soon as the last one is ready. So a node that is to vote is not ready at first,
-//! although it serves: until it votes, and if it is new, until the cluster could lose another voter.
+//! Orchestrators stop the next node as soon as the previous one is ready. A future voter therefore fails readiness
+//! probes until it can vote, even though it already serves. A new voter also fails them until the cluster could lose
+//! another voter.
 
 use thiserror::Error;
 
@@ -15,7 +16,7 @@ const READY_LAG: u64 = 256;
 /// Why a node is not ready to serve.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum NotReady {
-    /// It has not yet applied everything that was committed before it started.
+    /// The node has not yet applied everything that was committed before it started.
     #[error("the node is starting")]
     Starting,
     #[error("the node is {behind} log entries behind the leader")]
@@ -53,23 +54,36 @@ pub(crate) enum ProbeFailure {
 /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
 pub(crate) fn readiness(cluster: &ClusterState) -> Result<(), NotReady> {
     let local = &cluster.local;
+    if local.is_stopping {
+        return Err(NotReady::Stopping);
+    }
+
+    // A missing majority is checked early, since it may also be why the node is still starting.
     let is_writable = cluster.is_writable();
     let missing = cluster.voter_ids(|voter| !voter.responds());
-    let behind = local.raft.committed.unwrap_or(0).saturating_sub(local.applied);
-    match () {
-        () if local.is_stopping => Err(NotReady::Stopping),
-        // Checked early, since it may also be why the node is still starting.
-        () if !is_writable && !missing.is_empty() && !cluster.has_majority(Member::responds) => {
-            Err(NotReady::NoMajority { voters: cluster.voters().count(), missing })
-        }
-        () if !local.has_started_serving => Err(NotReady::Starting),
-        () if local.is_disk_full => Err(NotReady::NoRoom),
-        () if !is_writable || local.is_disk_stalled => Err(NotReady::NoLeader),
-        // The commit index that a stalled node knows may be outdated too.
-        () if local.is_replication_stalled => Err(NotReady::CatchingUp { behind: behind.max(1) }),
-        () if behind > READY_LAG => Err(NotReady::CatchingUp { behind }),
-        () => Ok(()),
+    if !is_writable && !missing.is_empty() && !cluster.has_majority(Member::responds) {
+        return Err(NotReady::NoMajority { voters: cluster.voters().count(), missing });
     }
+
+    if !local.has_started_serving {
+        return Err(NotReady::Starting);
+    }
+    if local.is_disk_full {
+        return Err(NotReady::NoRoom);
+    }
+    if !is_writable || local.is_disk_stalled {
+        return Err(NotReady::NoLeader);
+    }
+
+    let behind = local.raft.committed.unwrap_or(0).saturating_sub(local.applied);
+    if local.is_replication_stalled {
+        // A stalled node's commit index may be outdated too, so `behind` may be zero although the node lags.
+        return Err(NotReady::CatchingUp { behind: behind.max(1) });
+    }
+    if behind > READY_LAG {
+        return Err(NotReady::CatchingUp { behind });
+    }
+    Ok(())
 }
 
 /// Whether this node opens streams. Its data is correct even if it lags behind the leader, so making progress is enough.
@@ -80,12 +94,14 @@ pub(crate) fn serves_streams(cluster: &ClusterState) -> Result<(), NotReady> {
     }
 }
 
-/// How far a node is from counting as a voter that the cluster can rely on.
+/// Holds back a rolling restart until the cluster can rely on this node as a voter.
 #[derive(Debug)]
 pub(crate) struct Rollout {
-    /// It has joined since it was started, not to stay a learner, and so may be the replacement of a voter that is still listed.
+    /// Whether this node has joined as a future voter since it started. If so, it may be replacing a voter that is
+    /// still listed as a member.
     has_joined: bool,
-    /// Never reset: later changes and failures of other nodes must not take this one out of a load balancer.
+    /// Whether the rollout may continue. This is never reset, because later failures of other nodes must not take this
+    /// node out of a load balancer.
     is_done: bool,
 }
 
@@ -118,11 +134,13 @@ impl Rollout {
         if cluster.local.awaits_vote {
             return Err(ProbeFailure::NoVote);
         }
+
         let missing = cluster.voter_ids(|voter| !voter.is_up());
         let can_lose = |next: &Member| cluster.has_majority(|voter| voter.is_up() && voter.id != next.id);
         if self.has_joined && !missing.is_empty() && !cluster.voters().all(can_lose) {
             return Err(ProbeFailure::RolloutHeld { missing });
         }
+
         self.is_done = true;
         Ok(())
     }

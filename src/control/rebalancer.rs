@@ -3,9 +3,10 @@
 //! A node's fair share of the streams is proportional to its cores. Connections don't count, since a proxy may carry
 //! thousands of streams over one. Nodes learn of each other's load only once a second, so small differences are ignored.
 //!
-//! A new ephemeral node gets its share automatically, in rounds of one drain window each. Only the streams that were open at the
-//! first round are asked to move. So a stream that a balancer sends back stays, and the rounds end even if nothing arrives.
-//! Other new nodes get no streams automatically: they may be far away, or not meant for clients.
+//! A new ephemeral node gets its share automatically, in rounds of one drain window each. Only the streams that were
+//! open at the first round are asked to move. A stream that a load balancer sends back therefore stays, and the rounds
+//! end even if no stream reaches the new node. Other new nodes get no streams automatically: they may be far away, or
+//! not meant for clients.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +15,11 @@ use super::{ClusterState, Member, NodeState};
 use crate::consensus::types::NodeKind;
 use crate::domain::NodeId;
 
-/// A node has about its share if it differs by at most this fraction of it, or by [`TOLERANCE_STREAMS`].
+/// A node counts as balanced if it is within a tenth of its fair share, or within [`TOLERANCE_STREAMS`] of it.
 const TOLERANCE_DIVISOR: u64 = 10;
 const TOLERANCE_STREAMS: u64 = 8;
 
-/// A round asks at most this fraction of the streams that the node had at first.
+/// Each round moves at most a tenth of the streams that the node had when rebalancing began.
 const ROUND_DIVISOR: u64 = 10;
 
 /// Asks some of this node's streams to move.
@@ -31,9 +32,9 @@ pub(crate) struct Transfer {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// The following rounds may ask the streams that are open now.
+    /// Begin rebalancing. The following rounds may only move the streams that are open now.
     Begin,
-    /// The next step follows when the streams have had time to move.
+    /// Ask streams to move, and give them time to do so before the next step.
     Round(Transfer),
 }
 
@@ -42,54 +43,66 @@ pub(crate) enum Action {
 pub(crate) struct Rebalancer {
     /// The ephemeral members that have been ready.
     seen_ready: BTreeSet<NodeId>,
-    /// The most streams that a round asks. `None` while no new node needs any.
+    /// The maximum number of streams to move per round. `None` while no new node needs streams.
     round_max: Option<u64>,
 }
 
 impl Rebalancer {
     pub(crate) fn step(&mut self, cluster: &ClusterState) -> Option<Action> {
-        let own = cluster.member(cluster.node).filter(|_| can_give(cluster))?;
+        let own = cluster.member(cluster.node)?;
+        if !may_move_streams(cluster) {
+            return None;
+        }
+
         let is_ready =
             |node: &Member| node.kind == NodeKind::Ephemeral && node.is_up() && node.reports(|report| report.ready);
         let ready: BTreeSet<NodeId> = cluster.others().filter(|node| is_ready(node)).map(|node| node.id).collect();
         self.seen_ready.retain(|id| cluster.member(*id).is_some());
         if !ready.is_subset(&self.seen_ready) {
             self.seen_ready.extend(ready);
-            self.round_max = Some(own.streams.div_ceil(ROUND_DIVISOR)).filter(|streams| *streams > 0);
+            self.round_max = if own.streams > 0 { Some(own.streams.div_ceil(ROUND_DIVISOR)) } else { None };
             return Some(Action::Begin);
         }
+
         let round_max = self.round_max?;
         let shares = Shares::among(cluster.others().filter(|node| node.kind != NodeKind::Learner).chain([own]));
         if !shares.is_uneven(own, is_ready) {
             // A new node that is merely late to respond may still need streams.
-            self.round_max.take_if(|_| ready == self.seen_ready);
+            if ready == self.seen_ready {
+                self.round_max = None;
+            }
             return None;
         }
+
         let transfer = shares.transfer(own, is_ready)?;
         Some(Action::Round(Transfer { streams: transfer.streams.min(round_max), ..transfer }))
     }
 
-    /// Records how many streams a round has asked. If it found none although the node could give some, none are left.
+    /// Records how many streams a round has asked to move. Rebalancing ends if the node was able to move streams but
+    /// found none.
     pub(crate) fn finish_round(&mut self, cluster: &ClusterState, asked: u64) {
-        self.round_max.take_if(|_| asked == 0 && can_give(cluster));
+        if asked == 0 && may_move_streams(cluster) {
+            self.round_max = None;
+        }
     }
 }
 
-/// No stream is moved automatically while this node would turn its client away, since a balancer may send it back.
-fn can_give(cluster: &ClusterState) -> bool {
+/// Whether this node may move streams automatically. It must be able to accept their clients again, since a load
+/// balancer may send them back.
+fn may_move_streams(cluster: &ClusterState) -> bool {
     readiness(cluster).is_ok()
         && cluster.member(cluster.node).is_some_and(|own| !own.reports(|report| report.overloaded))
 }
 
-/// What this node gives away when an operator rebalances the cluster.
+/// The streams that this node sends to others when an operator rebalances the cluster.
 pub(crate) fn rebalance(cluster: &ClusterState) -> Option<Transfer> {
     let own = cluster.member(cluster.node).filter(|own| own.is_up())?;
     let shares = Shares::among(cluster.members.iter());
-    shares.transfer(own, |_| true).filter(|_| shares.is_uneven(own, |_| true))
+    if shares.is_uneven(own, |_| true) { shares.transfer(own, |_| true) } else { None }
 }
 
-/// Where the streams of a stopping node may go. Permanent learners may be far away, so they are the second choice. Suspect nodes
-/// are the last: a node that has just started has not heard from the others yet.
+/// The nodes to which a stopping node may send its streams. Permanent learners may be far away, so they are the second
+/// choice. Suspect nodes are a last resort, needed because all nodes are suspect to one that has just started.
 pub(crate) fn drain_targets(cluster: &ClusterState) -> Vec<&Member> {
     let rank = |node: &Member| match node.state {
         NodeState::Up if node.kind != NodeKind::Learner => Some(1),
@@ -97,8 +110,8 @@ pub(crate) fn drain_targets(cluster: &ClusterState) -> Vec<&Member> {
         NodeState::Suspect => Some(3),
         NodeState::Down | NodeState::Draining => None,
     };
-    let best = cluster.others().filter_map(rank).min();
-    cluster.others().filter(|node| best.is_some() && rank(node) == best).collect()
+    let Some(best) = cluster.others().filter_map(rank).min() else { return Vec::new() };
+    cluster.others().filter(|node| rank(node) == Some(best)).collect()
 }
 
 /// The URLs of the [`drain_targets`] that have at most about their share, so that no node ends up with most streams.
@@ -129,20 +142,25 @@ impl<'a> Shares<'a> {
         }
     }
 
-    /// Whether `own` has clearly too many streams, or a target clearly too few. In a large cluster, only the second shows.
+    /// Whether `own` has clearly too many streams, or a target has clearly too few. The second test is for large
+    /// clusters, where each node's surplus is within its tolerance.
     fn is_uneven(&self, own: &Member, is_target: impl Fn(&Member) -> bool) -> bool {
         let has_too_many = self.surplus(own) > self.tolerance(own);
         let mut targets = self.nodes.iter().filter(|node| is_target(node));
-        targets.any(|node| self.deficit(node) > if has_too_many { 0 } else { self.tolerance(node) })
+        targets.any(|node| {
+            let tolerated_deficit = if has_too_many { 0 } else { self.tolerance(node) };
+            self.deficit(node) > tolerated_deficit
+        })
     }
 
-    /// The part that `own` contributes to what the targets lack. All nodes give in proportion to their surplus.
+    /// The streams that `own` sends to the targets. Each node covers a part of the targets' deficit, in proportion to
+    /// its surplus.
     fn transfer(&self, own: &Member, is_target: impl Fn(&Member) -> bool) -> Option<Transfer> {
         let targets = || self.nodes.iter().copied().filter(|node| is_target(node) && self.deficit(node) > 0);
         let wanted: u64 = targets().map(|node| self.deficit(node)).sum();
         let available: u64 = self.nodes.iter().map(|node| self.surplus(node)).sum();
         let streams = (self.surplus(own) * wanted).div_ceil(available.max(1));
-        (streams > 0).then(|| Transfer { streams, nodes: urls(targets()) })
+        if streams > 0 { Some(Transfer { streams, nodes: urls(targets()) }) } else { None }
     }
 
     fn share(&self, node: &Member) -> u64 {
@@ -200,6 +218,7 @@ mod tests {
         ] {
             assert_eq!(rebalance(&with_streams(nodes, streams)), expected, "{nodes}: {streams:?}");
         }
+
         let mut unequal = with_streams("uu", &[300, 0]);
         Arc::make_mut(unequal.members[1].status.as_mut().unwrap()).cores = 4;
         assert_eq!(rebalance(&unequal), Some(transfer(200, "2")));
@@ -210,6 +229,7 @@ mod tests {
         let cluster = with_streams("uel", &[1_000]);
         let mut overloaded = cluster.clone();
         report(&mut overloaded, 1).overloaded = true;
+
         let mut rebalancer = Rebalancer::default();
         assert_eq!(rebalancer.step(&with_streams("uul", &[1_000])), None);
         assert_eq!(rebalancer.step(&cluster), Some(Action::Begin));
@@ -229,6 +249,7 @@ mod tests {
             let new = streams.len();
             let mut cluster = with_streams(&format!("{}e", "u".repeat(new)), &streams);
             let mut rebalancers: Vec<_> = streams.iter().map(|_| Rebalancer::default()).collect();
+
             for _ in 0..12 {
                 // All nodes decide at once, from the same numbers.
                 let mut seen = cluster.clone();
@@ -240,6 +261,7 @@ mod tests {
                     }
                 }
             }
+
             let share = streams.iter().sum::<u64>() / (new as u64 + 1);
             prop_assert!(cluster.members[new].streams.abs_diff(share) <= share / 10);
         }

@@ -1,4 +1,4 @@
-//! Tells a removed node that has come back from one that was removed while it ran.
+//! Distinguishes a removed node that has been restarted from one that was removed while it was running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,23 +10,26 @@ use crate::domain::NodeId;
 /// A node that is removed while it runs learns of it within this time.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
-/// Until when each node may still be running as the member that it was. `None`: it was down, or has learned of its removal.
+/// For each node, the time until which it may still be running without knowing of its removal. The time is `None` if
+/// the node was down, or has already been told.
 #[derive(Debug, Default)]
 pub(super) struct Removals(BTreeMap<NodeId, Option<Instant>>);
 
 impl Removals {
     pub(super) fn observe_member(&mut self, node: NodeId, responds: bool, now: Instant) {
-        self.0.insert(node, responds.then(|| now + REMOVAL_GRACE));
+        self.0.insert(node, if responds { Some(now + REMOVAL_GRACE) } else { None });
     }
 
-    /// A node that was never observed as a member may have been one a moment ago.
+    /// Records a removed node. If it was never observed as a member, it gets the full grace period, since it may only
+    /// just have been removed.
     pub(super) fn observe_removed(&mut self, node: NodeId, now: Instant) {
         self.0.entry(node).or_insert(Some(now + REMOVAL_GRACE));
     }
 
     /// Records that a node was told of its removal. Returns whether it had come back.
     pub(super) fn notify(&mut self, node: NodeId, now: Instant) -> bool {
-        self.0.insert(node, None).is_some_and(|until| until.is_none_or(|until| until <= now))
+        let Some(grace_until) = self.0.insert(node, None) else { return false };
+        grace_until.is_none_or(|until| until <= now)
     }
 }
 
@@ -36,13 +39,15 @@ mod tests {
 
     #[test]
     fn only_a_node_that_must_have_stopped_has_come_back() {
-        let (mut removals, now) = (Removals::default(), Instant::now());
+        let mut removals = Removals::default();
+        let now = Instant::now();
         let [running, down, unseen, just_removed, long_removed] = [1, 2, 3, 4, 5].map(NodeId::new);
         removals.observe_member(running, true, now);
         removals.observe_member(down, false, now);
         for node in [running, down, just_removed, long_removed] {
             removals.observe_removed(node, now);
         }
+
         assert_eq!(
             [running, down, unseen, just_removed].map(|node| removals.notify(node, now)),
             [false, true, false, false]

@@ -1,7 +1,8 @@
 //! What a node reports to the others, encoded so that its size doesn't grow with the cluster.
 //!
-//! Most of a report rarely changes, and some of that lists all nodes. So an asker names the digest of what it has, and gets
-//! that part only if it differs. The rest are a few numbers, the *readings*. Older versions name nothing, and get everything.
+//! Most of a report rarely changes, and that stable part includes lists of all nodes. The asking node therefore sends
+//! the digest of its copy, and receives the stable part only if it has changed. The rest of a report is a few numbers,
+//! the *readings*. Older versions send no digest, and receive the whole report.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -34,34 +35,35 @@ pub(crate) struct Status {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HealthReport {
-    /// It is not in contact with a leader.
+    /// The node is not in contact with a leader.
     pub(crate) leaderless: bool,
-    /// It [serves requests](super::readiness::readiness). Older versions don't say.
+    /// The node [serves requests](super::readiness::readiness). Older versions omit this field.
     pub(crate) ready: bool,
-    /// It has turned clients away that have yet to return.
+    /// The node has turned away clients that have yet to return.
     pub(crate) overloaded: bool,
-    /// Clients are on their way to it who don't count as present yet.
+    /// The node expects clients to connect whose users don't count as present yet.
     pub(crate) expects_clients: bool,
-    /// How long its oldest pending user has waited to be authenticated, or to be listed as a member.
+    /// How long the node's oldest pending user has waited to be authenticated, or to be listed as a presence member.
     pub(crate) longest_user_wait: Option<Duration>,
-    /// The peers that it can't call, by their ids.
+    /// The peers that the node can't call, by their ids.
     pub(crate) failed_links: BTreeMap<u64, LinkFailure>,
-    /// The voters that it can call only over connections that are already open.
+    /// The voters that the node can call only over connections that are already open.
     pub(crate) connection_failures: ConnectionFailures,
-    /// The term in which it is the leader without being able to commit.
+    /// The current term, if the node is the leader but can't commit.
     pub(crate) stalled_term: Option<u64>,
-    /// Problems that it has detected.
+    /// Problems that the node has detected.
     pub(crate) findings: Vec<Finding>,
-    /// What was added through it, while the cluster is nearly full.
+    /// The data that clients have added through this node. Only reported while the cluster is nearly full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) growth: Option<Growth>,
-    /// `None` while it replays its log.
+    /// The node's load counters. `None` while it replays its log.
     pub(crate) counters: Option<Counters>,
-    /// How many of its connections may carry streams.
+    /// How many of the node's connections may carry streams.
     pub(crate) stream_connections_max: Option<u64>,
     /// The newest format version of each other node, by its id.
     pub(crate) formats: BTreeMap<u64, u8>,
-    /// Its [times of upgrades](super::upgrade::UpgradeTimes): to format 10, and to the newest that it reads.
+    /// The node's [upgrade times](super::upgrade::UpgradeTimes) for format 10, and for the newest format that it can
+    /// read.
     pub(crate) upgraded_at: Option<Timestamp>,
     pub(crate) upgraded_to_newest_at: Option<Timestamp>,
     pub(crate) disk: Option<Disk>,
@@ -69,11 +71,11 @@ pub(crate) struct HealthReport {
     pub(crate) return_times: BTreeMap<u64, Duration>,
     /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
     pub(crate) settings: BTreeMap<String, String>,
-    /// Older versions don't send them.
+    /// The node's access settings. Older versions don't send them.
     pub(crate) access: Option<AccessSettings>,
-    /// The digest of the policies that it declares, if any.
+    /// The digest of the policies that the node declares, if any.
     pub(crate) policies: Option<[u8; 8]>,
-    /// Identifies what rarely changes in a report that was received. Older versions send none.
+    /// The digest of the stable part of a received report. Older versions send none.
     #[serde(skip)]
     pub(crate) digest: Option<[u8; 8]>,
 }
@@ -96,14 +98,15 @@ pub(crate) struct Asker {
     pub(crate) known: Option<[u8; 8]>,
 }
 
-/// The part of a report that changes all the time. Not JSON: another field goes at the end of the reply.
+/// The part of a report that changes all the time. Its encoding is positional, so a new field must go at the end of the
+/// whole reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Readings {
-    /// Of the other part.
+    /// The digest of the report's stable part.
     digest: Option<[u8; 8]>,
     counters: Option<Counters>,
     disk: Option<Disk>,
-    /// The asker's own, if there is one.
+    /// The asking node's entry in [`HealthReport::return_times`], if it has one.
     return_time: Option<(u64, Duration)>,
 }
 
@@ -114,18 +117,23 @@ impl HealthReport {
         Some(StreamConnections { open: counters.streams.min(counters.connections), max: self.stream_connections_max? })
     }
 
-    /// What to send: JSON, which is empty if the asker has it already, and the readings.
+    /// Splits the report for sending, into the JSON of its stable part and the readings. The JSON is empty if the asker
+    /// already has it.
     pub(crate) fn split(mut self, asker: Option<Asker>) -> (String, Option<Readings>) {
         let to_json = |report: &Self| serde_json::to_string(report).expect("the report serializes to JSON");
         let Some(Asker { node, known }) = asker else { return (to_json(&self), None) };
-        let (counters, disk) = (self.counters.take(), self.disk.take());
+
+        let counters = self.counters.take();
+        let disk = self.disk.take();
         let return_time = mem::take(&mut self.return_times).remove_entry(&node.get());
+
         let json = to_json(&self);
         let digest = Sha256::digest(&json).first_chunk().copied();
         (if known == digest { String::new() } else { json }, Some(Readings { digest, counters, disk, return_time }))
     }
 
-    /// The opposite of [`Self::split`]. `known` is the report whose digest the asker named. `None` if it can't be read.
+    /// Reverses [`Self::split`]. `known` is the report whose digest the asker sent. Returns `None` if the report can't
+    /// be decoded.
     pub(crate) fn join(json: &str, readings: Option<Readings>, known: Option<&Self>) -> Option<Self> {
         let report = if json.is_empty() { known?.clone() } else { serde_json::from_str(json).ok()? };
         let Some(Readings { digest, counters, disk, return_time }) = readings else { return Some(report) };
@@ -140,7 +148,7 @@ mod tests {
 
     const NODE: NodeId = NodeId::new(2);
 
-    /// Of a cluster with so many other nodes, at this uptime.
+    /// The report of a node with this many peers and this uptime.
     fn report(nodes: u64, uptime_ms: u64) -> HealthReport {
         HealthReport {
             counters: Some(Counters { uptime_ms, ..Counters::default() }),
@@ -151,7 +159,7 @@ mod tests {
         }
     }
 
-    /// What arrives, and how many bytes it took.
+    /// Transfers a report. Returns the received report, and the number of bytes sent.
     fn poll(report: HealthReport, known: Option<&HealthReport>) -> (HealthReport, usize) {
         let (json, readings) = report.split(Some(Asker { node: NODE, known: known.and_then(|known| known.digest) }));
         let bytes = encode(&(&json, &readings)).len();

@@ -1,4 +1,4 @@
-//! The week after an upgrade, in which an operator can go back: no data format begins unless somebody asks for it.
+//! For a week after an upgrade, no new data format is enabled automatically, so that the operator can still downgrade.
 //!
 //! The log can't hold the time of the upgrade, since older nodes must be able to read it. So each node saves that time and
 //! sends it with its status, and the latest one wins. It thus survives restarts, changes of leader and replaced nodes.
@@ -11,24 +11,25 @@ use super::{ClusterState, Member};
 use crate::domain::Timestamp;
 use crate::state::FormatVersion;
 
-/// How long all nodes run this release before a format may begin by itself.
+/// How long all nodes must have run this release before a new format is enabled automatically.
 const WAIT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 const FORMAT_10: FormatVersion = FormatVersion::MISSING_TOPICS;
 
-/// The time advances in these steps while an older node is a member, so that it is rarely saved.
+/// While an older node is a member, the upgrade time advances in steps of this size, so that it rarely needs saving.
 const STEP_MS: u64 = 60_000;
 
 /// The last times at which a release that can't read a format is known to have run in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UpgradeTimes {
-    /// Earlier formats wait with this one.
+    /// The time for format 10, which also applies to all earlier formats.
     pub(crate) to_10: Timestamp,
     pub(crate) to_newest: Timestamp,
 }
 
 impl UpgradeTimes {
-    /// For a new node. Unless others know better, its cluster is new too, and doesn't wait.
+    /// The times of a new node. Its cluster is assumed to be new too, with no waiting period, unless other nodes report
+    /// later times.
     pub(crate) fn never() -> Self {
         Self::all(Timestamp::default())
     }
@@ -37,16 +38,17 @@ impl UpgradeTimes {
         Self { to_10: time, to_newest: time }
     }
 
-    /// Data without a saved time comes from an older release, or from a backup that may be of one.
+    /// Loads the saved times. A missing one defaults to `time`, because the data then comes from an older release, or
+    /// from a backup that an older release may have written.
     pub(crate) fn from_saved(saved: &BTreeMap<FormatVersion, Timestamp>, time: Timestamp) -> Self {
-        Self::known(saved.get(&FORMAT_10).copied(), saved.get(&FormatVersion::NEWEST).copied(), time)
+        Self::or_now(saved.get(&FORMAT_10).copied(), saved.get(&FormatVersion::NEWEST).copied(), time)
     }
 
     pub(crate) fn to_saved(self) -> BTreeMap<FormatVersion, Timestamp> {
         [(FORMAT_10, self.to_10), (FormatVersion::NEWEST, self.to_newest)].into()
     }
 
-    /// Takes in what is known of the other nodes at this cluster time.
+    /// Merges in the times that the other nodes report. `time` is the current cluster time.
     pub(crate) fn step(&mut self, cluster: &ClusterState, time: Timestamp) {
         for member in cluster.others() {
             let [to_10, to_newest] = match (&member.status, &member.report) {
@@ -55,11 +57,10 @@ impl UpgradeTimes {
                 (Some(_), Some(report)) => [report.upgraded_at, report.upgraded_to_newest_at],
             };
             let reads = |format| can_read(cluster, member, format) != Some(false);
-            let other = Self::known(
-                to_10.filter(|_| reads(FORMAT_10)),
-                to_newest.filter(|_| reads(FormatVersion::NEWEST)),
-                time,
-            );
+            let to_10 = if reads(FORMAT_10) { to_10 } else { None };
+            let to_newest = if reads(FormatVersion::NEWEST) { to_newest } else { None };
+
+            let other = Self::or_now(to_10, to_newest, time);
             self.to_10 = self.to_10.max(other.to_10);
             self.to_newest = self.to_newest.max(other.to_newest);
         }
@@ -67,11 +68,12 @@ impl UpgradeTimes {
 
     /// The time before which a format doesn't begin automatically.
     pub(crate) fn held_until(self, format: FormatVersion) -> Timestamp {
-        if format <= FORMAT_10 { self.to_10 } else { self.to_newest }.plus(WAIT)
+        let upgraded_at = if format <= FORMAT_10 { self.to_10 } else { self.to_newest };
+        upgraded_at.plus(WAIT)
     }
 
-    /// Only a release that can't read a format has no time for it.
-    fn known(to_10: Option<Timestamp>, to_newest: Option<Timestamp>, now: Timestamp) -> Self {
+    /// Fills in missing times with `now`, rounded up. A time is only missing if a release can't read that format.
+    fn or_now(to_10: Option<Timestamp>, to_newest: Option<Timestamp>, now: Timestamp) -> Self {
         let now = Timestamp::from_millis(now.as_millis().next_multiple_of(STEP_MS));
         let to_10 = to_10.unwrap_or(now);
         Self { to_10, to_newest: to_newest.unwrap_or(now).max(to_10) }
@@ -81,7 +83,11 @@ impl UpgradeTimes {
 /// Whether a node can read a format, if that is known. For a node that has not responded since this one was started, the lowest
 /// format that any node remembers counts: it may have been downgraded.
 pub(crate) fn can_read(cluster: &ClusterState, member: &Member, format: FormatVersion) -> Option<bool> {
-    let reports = cluster.others().filter(|_| member.status.is_none()).filter_map(|other| other.report.as_ref());
+    if member.status.is_some() {
+        return member.reported_format.map(|newest| newest >= format.get());
+    }
+
+    let reports = cluster.others().filter_map(|other| other.report.as_ref());
     let remembered = reports.filter_map(|report| report.formats.get(&member.id.get()).copied());
     remembered.chain(member.reported_format).min().map(|newest| newest >= format.get())
 }
