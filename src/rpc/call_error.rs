@@ -37,7 +37,7 @@ pub enum NotSent {
     /// The connection ended while the call was queued.
     #[error("the connection was lost")]
     Lost(#[source] Arc<LinkError>),
-    /// It timed out in the queue: the connection is still being made, or too many calls are in flight.
+    /// The call timed out in the queue, because the connection is still being made or too many calls are in flight.
     #[error("not sent within {} ms", waited.as_millis())]
     Expired { waited: Duration },
 }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::call_error::CallError;
 use super::frame::Frame;
-use super::link::{Outbox, Permit};
+use super::link::{FrameSource, Permit};
 
 /// The outcome of a call, and the time from sending it to the response.
 pub(super) type CallResult = Result<(Bytes, Duration), CallError>;
@@ -22,7 +22,7 @@ pub(super) struct Call {
     pub(super) payload: Bytes,
     pub(super) deadline: Instant,
     pub(super) response: oneshot::Sender<CallResult>,
-    /// Its share of the connection's limit on bytes in flight.
+    /// The call's share of the connection's limit on bytes in flight.
     pub(super) permit: Permit,
 }
 
@@ -37,36 +37,37 @@ pub(super) struct Calls {
 }
 
 struct State {
-    /// In the order of their ids.
+    /// The unsent calls, in the order of their ids.
     queue: VecDeque<(u64, Call)>,
     sent: HashMap<u64, Sent>,
     next_id: u64,
-    /// Frames received.
-    received: u64,
+    frames_received: u64,
     ended: bool,
 }
 
-/// Stays until it is answered, even after the caller has given up: until then the peer is busy with it.
+/// A call that was sent. It is kept until it is answered, even if the caller has given up, because the peer is still
+/// working on it.
 struct Sent {
     at: Instant,
-    /// Frames received before it was sent.
-    received: u64,
+    /// How many frames the connection had received when the call was sent.
+    frames_received: u64,
     response: oneshot::Sender<CallResult>,
     _permit: Permit,
 }
 
 /// Where a call was when it timed out.
 pub(super) enum Expired {
-    /// Not sent, and withdrawn.
+    /// The call was not sent, and has been removed from the queue.
     InQueue,
-    /// Sent, and perhaps answered at the last moment.
+    /// The call was sent, and may have been answered at the last moment.
     Sent,
 }
 
 impl Calls {
     /// The calls of a new connection, and the id of the first one.
     pub(super) fn starting_with(call: Call) -> (Self, u64) {
-        let mut state = State { queue: VecDeque::new(), sent: HashMap::new(), next_id: 0, received: 0, ended: false };
+        let mut state =
+            State { queue: VecDeque::new(), sent: HashMap::new(), next_id: 0, frames_received: 0, ended: false };
         let id = state.push(call);
         (Self { state: Mutex::new(state), queued: Notify::new(), unresponsive: CancellationToken::new() }, id)
     }
@@ -77,36 +78,38 @@ impl Calls {
         if state.ended {
             return Err(call);
         }
+
         let id = state.push(call);
         drop(state);
         self.queued.notify_one();
         Ok(id)
     }
 
-    /// A frame that answers no call was received.
-    pub(super) fn received(&self) {
-        self.lock().received += 1;
+    /// Records a heartbeat, which shows that the peer is alive.
+    pub(super) fn record_heartbeat(&self) {
+        self.lock().frames_received += 1;
     }
 
-    /// A response was received.
+    /// Passes a response to the call that waits for it.
     pub(super) fn complete(&self, id: u64, response: Result<Bytes, CallError>) {
         let mut state = self.lock();
-        state.received += 1;
+        state.frames_received += 1;
         if let Some(sent) = state.sent.remove(&id) {
             // Fails if the caller has given up.
             let _ = sent.response.send(response.map(|payload| (payload, sent.at.elapsed())));
         }
     }
 
-    /// A call has timed out. If nothing at all was received since it was sent, the connection is closed: that is what a
-    /// partition looks like.
+    /// Handles the timeout of a call. If no frame has arrived since the call was sent, the network is probably
+    /// partitioned, so the connection is closed.
     pub(super) fn expire(&self, id: u64) -> Expired {
         let mut state = self.lock();
         if let Ok(at) = state.queue.binary_search_by_key(&id, |(id, _)| *id) {
             state.queue.remove(at);
             return Expired::InQueue;
         }
-        if state.sent.get(&id).is_some_and(|sent| state.received == sent.received) {
+
+        if state.sent.get(&id).is_some_and(|sent| state.frames_received == sent.frames_received) {
             self.unresponsive.cancel();
         }
         Expired::Sent
@@ -117,7 +120,7 @@ impl Calls {
         self.unresponsive.cancelled().await;
     }
 
-    /// The connection has ended, or was never made.
+    /// Fails all remaining calls, because the connection has ended or couldn't be made.
     pub(super) fn end(&self, not_sent: &CallError, unanswered: &CallError) {
         let mut state = self.lock();
         state.ended = true;
@@ -132,20 +135,23 @@ impl Calls {
     /// Moves queued calls to `frames`, except those whose caller has given up.
     fn send(&self, frames: &mut Vec<Frame>, bytes_max: usize) {
         let mut state = self.lock();
-        let (now, mut bytes) = (Instant::now(), 0);
+        let now = Instant::now();
+        let mut bytes = 0;
         while bytes < bytes_max
             && let Some((id, call)) = state.queue.pop_front()
         {
             if call.response.is_closed() {
                 continue;
             }
+
             let timeout_ms = call.deadline.saturating_duration_since(now).as_millis();
             let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
             let frame = Frame::Request { id, kind: call.kind, timeout_ms, payload: call.payload };
             bytes += frame.len_bytes();
             frames.push(frame);
-            let received = state.received;
-            state.sent.insert(id, Sent { at: now, received, response: call.response, _permit: call.permit });
+
+            let frames_received = state.frames_received;
+            state.sent.insert(id, Sent { at: now, frames_received, response: call.response, _permit: call.permit });
         }
     }
 
@@ -163,7 +169,7 @@ impl State {
     }
 }
 
-impl Outbox for &Calls {
+impl FrameSource for &Calls {
     async fn take(&mut self, frames: &mut Vec<Frame>, bytes_max: usize) -> bool {
         loop {
             self.send(frames, bytes_max);

@@ -53,7 +53,7 @@ struct ConnectionHandle {
 }
 
 impl Peer {
-    /// Doesn't connect yet.
+    /// Creates a client, which connects on its first call.
     #[must_use]
     pub fn new(local: Endpoint, target: Target) -> Self {
         let params = Arc::new(ConnectParams { local, target });
@@ -89,10 +89,12 @@ impl Peer {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(CallError::TooLarge { bytes: payload.len() });
         }
+
         let deadline = Instant::now() + time_limit;
         let permit = timeout_at(deadline, self.0.in_flight.acquire(payload.len()))
             .await
             .map_err(|_| CallError::NotSent(NotSent::Expired { waited: time_limit }))?;
+
         let (response, receiver) = oneshot::channel();
         let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, response, permit });
         Ok(Pending { calls, id, receiver, deadline, time_limit })
@@ -114,6 +116,7 @@ impl Inner {
                 Err(refused) => call = refused,
             }
         }
+
         let (calls, id) = Calls::starting_with(call);
         let calls = Arc::new(calls);
         let Endpoint { tasks, stop, .. } = &self.params.local;
@@ -151,6 +154,7 @@ impl Pending {
         if let Ok(response) = timeout_at(self.deadline, &mut self.receiver).await {
             return response.expect("a call is answered before it is dropped");
         }
+
         let waited = self.time_limit;
         match self.calls.expire(self.id) {
             Expired::InQueue => Err(CallError::NotSent(NotSent::Expired { waited })),
@@ -170,7 +174,9 @@ impl fmt::Debug for Pending {
 
 /// Makes a connection and runs it until it ends.
 async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationToken) {
-    let (peer, channel) = (&params.target.address, params.target.channel());
+    let peer = &params.target.address;
+    let channel = params.target.channel();
+
     let error = match close.run_until_cancelled(connect(&params.local, &params.target)).await {
         None => LinkError::Released, // Closed by this side.
         Some(Ok((socket, macs))) => {
@@ -193,6 +199,7 @@ async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationT
             return calls.end(&error, &error);
         }
     };
+
     if !matches!(error, LinkError::Released) {
         debug!(peer, ?channel, error = &error as &dyn Error, "connection lost");
     }
@@ -211,12 +218,14 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
         .await
         .map_err(|_| ConnectError::Timeout)?
         .map_err(ConnectError::Socket)?;
-    // The writer already batches frames.
+    // Nagle's algorithm would only add latency, since the writer already batches frames.
     stream.set_nodelay(true).map_err(ConnectError::Socket)?;
+
     let Some(tls) = &local.tls else {
         let macs = handshake::initiate(&mut stream, local, target.channel(), target.node).await?;
         return Ok((Socket::Plain(stream), macs));
     };
+
     let connecting = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.connect(stream, host(&target.address)))).await;
     let connected = connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
     let mut stream = Box::new(connected.map_err(HandshakeError::Tls)?);
@@ -247,7 +256,7 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: FrameReader<R>, calls: &Calls
         match reader.next().await {
             Ok(Frame::Response { id, payload }) => calls.complete(id, Ok(payload)),
             Ok(Frame::RequestDropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
-            Ok(Frame::Heartbeat) => calls.received(),
+            Ok(Frame::Heartbeat) => calls.record_heartbeat(),
             Ok(Frame::Request { .. }) => return LinkError::Unexpected,
             Err(error) => return error,
         }

@@ -1,4 +1,4 @@
-//! Both ends of a connection, and what it is for.
+//! The two ends of a connection, and its channel.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -15,9 +15,9 @@ use crate::tls::MutualTls;
 /// This node's identity and credentials, and the state that its connections share. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Endpoint {
-    /// The cluster it belongs to; `None` until it has joined one.
+    /// The id of this node's cluster, or `None` until it has joined one.
     pub cluster: Option<Uuid>,
-    /// `None` until it has joined a cluster.
+    /// This node's id, or `None` until it has joined a cluster.
     pub node: Option<NodeId>,
     /// With a secret, both sides of every connection prove that they know it, and every frame is authenticated. Without
     /// it and without TLS, anyone who reaches the peer port is a peer.
@@ -39,7 +39,8 @@ pub struct Endpoint {
 pub struct Target {
     /// `HOST:PORT` of the peer port. A name is resolved for each connection.
     pub address: String,
-    /// The node expected there, if known: another one may have the address now.
+    /// The node that is expected at the address, if known. The handshake fails if another node has taken over the
+    /// address.
     pub node: Option<NodeId>,
     /// The channel (traffic class) to open.
     pub lane: Channel,

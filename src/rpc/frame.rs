@@ -20,7 +20,7 @@ const MAGIC: u8 = 0xb1;
 
 const HEADER_BYTES: usize = 1 + 1 + 1 + 8 + 4 + 4;
 
-/// Read size. Holds many small frames.
+/// The minimum size of a read buffer, which is enough for many small frames.
 const READ_BYTES: usize = 64 * 1024;
 
 /// The buffer for a large frame grows with the bytes that have arrived, not with the length that its header announces.
@@ -69,6 +69,7 @@ impl Frame {
             Self::RequestDropped { id } => (3, 0, *id, 0, [].as_slice()),
             Self::Heartbeat => (4, 0, 0, 0, [].as_slice()),
         };
+
         let start = out.len();
         out.reserve(HEADER_BYTES + payload.len() + FrameMac::TAG_BYTES);
         out.put_u8(MAGIC);
@@ -78,6 +79,7 @@ impl Frame {
         out.put_u32(timeout_ms);
         out.put_u32(u32::try_from(payload.len()).expect("a payload is at most 16 MiB"));
         out.put_slice(payload);
+
         if let Some(mac) = mac {
             let tag = mac.tag(out.get(start..).expect("written just now"));
             out.put_slice(&tag);
@@ -86,11 +88,11 @@ impl Frame {
 
     /// The encoded length, without the tag.
     pub(super) fn len_bytes(&self) -> usize {
-        HEADER_BYTES
-            + match self {
-                Self::Request { payload, .. } | Self::Response { payload, .. } => payload.len(),
-                Self::RequestDropped { .. } | Self::Heartbeat => 0,
-            }
+        let payload_bytes = match self {
+            Self::Request { payload, .. } | Self::Response { payload, .. } => payload.len(),
+            Self::RequestDropped { .. } | Self::Heartbeat => 0,
+        };
+        HEADER_BYTES + payload_bytes
     }
 }
 
@@ -113,9 +115,10 @@ impl Decoder {
     pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
         let received = self.buffer.len();
         let wanted = self.frame_bytes.min(GROWTH_FACTOR * received).saturating_sub(received).max(READ_BYTES);
+
         // Each decoded payload keeps its buffer alive, so a buffer is filled before the next one is allocated.
         if !self.buffer.try_reclaim(wanted) && received == self.buffer.capacity() {
-            // `reserve` would double a large buffer; this is exact.
+            // Allocate the exact size, because `reserve` would double a large buffer.
             let mut larger = BytesMut::with_capacity(received + wanted);
             larger.put_slice(&self.buffer);
             self.buffer = larger;
@@ -136,11 +139,16 @@ impl Decoder {
         if magic != MAGIC {
             return Err(FrameError::Mark(magic));
         }
-        let (code, kind, id, timeout_ms) = (header.get_u8(), header.get_u8(), header.get_u64(), header.get_u32());
+
+        let code = header.get_u8();
+        let kind = header.get_u8();
+        let id = header.get_u64();
+        let timeout_ms = header.get_u32();
         let bytes = header.get_u32();
         let Some(payload_bytes) = usize::try_from(bytes).ok().filter(|bytes| *bytes <= PAYLOAD_BYTES_MAX) else {
             return Err(FrameError::TooLarge { bytes });
         };
+
         let tag_bytes = if self.mac.is_some() { FrameMac::TAG_BYTES } else { 0 };
         self.frame_bytes = HEADER_BYTES + payload_bytes + tag_bytes;
         if self.buffer.len() < self.frame_bytes {
@@ -155,6 +163,7 @@ impl Decoder {
         {
             return Err(FrameError::Tag);
         }
+
         frame.advance(HEADER_BYTES);
         let payload = frame.freeze();
         Ok(Some(match code {
@@ -187,9 +196,10 @@ mod tests {
         out
     }
 
-    /// Feeds the pieces one after another; the frames found, and the error that ended it.
+    /// Decodes the pieces in order. Returns the frames, and the error that stopped the decoder, if any.
     fn decode<'a>(pieces: impl IntoIterator<Item = &'a [u8]>, authenticated: bool) -> (Vec<Frame>, Option<FrameError>) {
-        let (mut decoder, mut frames) = (Decoder::new(mac(authenticated)), Vec::new());
+        let mut decoder = Decoder::new(mac(authenticated));
+        let mut frames = Vec::new();
         for mut piece in pieces {
             while !piece.is_empty() {
                 let buffer = decoder.read_buffer();
@@ -198,6 +208,7 @@ mod tests {
                 assert!(!now.is_empty(), "space for at least one byte");
                 buffer.put_slice(now);
                 piece = later;
+
                 loop {
                     match decoder.next() {
                         Ok(Some(frame)) => frames.push(frame),

@@ -46,7 +46,7 @@ pub enum HandshakeError {
     /// The callee accepted the caller without knowing the secret: it only pretends to be a node.
     #[error("the called node could not prove that it knows the cluster secret")]
     Impostor,
-    /// Only one of the two speaks TLS.
+    /// The other side uses TLS, but this node doesn't.
     #[error("the other side speaks TLS, and this node does not: give every node --peer-tls-cert, or none")]
     TlsExpected,
     /// One side doesn't trust the other's certificate, or doesn't use TLS.
@@ -74,14 +74,13 @@ impl From<io::Error> for HandshakeError {
 /// The caller's identity and channel. With a secret it has proven to be a node of this cluster or one that may join it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHello {
-    /// The channel (traffic class) that it has opened.
+    /// The channel (traffic class) that the caller has opened.
     pub lane: Channel,
-    /// The same as this node's; `None` only on [`Channel::Join`].
+    /// The caller's cluster, which is the same as this node's. It can be `None` only on [`Channel::Join`].
     pub cluster: Option<Uuid>,
     /// The caller's id, if it has one yet.
     pub from: Option<NodeId>,
-    /// Whether its certificate, if nodes have them, matches the address of that member. If not, it may only announce
-    /// itself.
+    /// See [`Self::certificate_matches`]. If this is false, the caller may only announce its new address.
     pub is_at_home: bool,
 }
 
@@ -122,7 +121,7 @@ pub(super) struct FrameMacs {
     pub(super) receiving: Option<FrameMac>,
 }
 
-/// The caller's side.
+/// Performs the caller's side of the handshake.
 pub(super) async fn initiate(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
@@ -134,7 +133,8 @@ pub(super) async fn initiate(
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-/// The callee's side. `certificate_matches` checks the caller's certificate against a node's address.
+/// Performs the callee's side of the handshake. `certificate_matches` checks the caller's certificate against a node's
+/// address.
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
@@ -186,6 +186,7 @@ async fn accept_without_timeout(
         let refusal = Refusal::Version { called: VERSION };
         return Err(refuse(stream, &Challenge::new(Err(refusal)).encode(), refusal).await);
     }
+
     let rest: [u8; Hello::REST_BYTES] = read(stream).await?;
     let hello = Hello::decode(&rest);
     let channel = match check_hello(local, &hello) {
@@ -208,14 +209,19 @@ async fn accept_without_timeout(
         // Send no proof: the caller could use it to brute-force the secret offline.
         Finished { outcome: Err(Refusal::SecretMismatch), proof: [0; 32] }
     };
+
     if let Err(refusal) = finished.outcome {
-        if let (Refusal::ForeignCluster { .. }, Some(cluster), Some(caller), Some(_)) =
-            (refusal, hello.cluster, hello.from, hello.to)
+        // A caller from another cluster that expects a specific node here regards this node as one of its members.
+        if matches!(refusal, Refusal::ForeignCluster { .. })
+            && hello.to.is_some()
+            && let Some(cluster) = hello.cluster
+            && let Some(caller) = hello.from
         {
             local.last_contact.record_sighting(Sighting::Call(caller), cluster);
         }
         return Err(refuse(stream, &finished.encode(), refusal).await);
     }
+
     stream.write_all(&finished.encode()).await?;
     let macs = transcript.frame_macs(local, Transcript::CALLEE_FRAMES, Transcript::CALLER_FRAMES);
     Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
@@ -240,7 +246,8 @@ fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_m
     if hello.to.is_some() && hello.to != local.node {
         return Err(Refusal::WrongNode { actual: local.node });
     }
-    // A node with a new address announces it on this channel.
+
+    // The status channel is exempt, because a node uses it to announce a new address.
     if !certificate_matches && channel != Channel::Status {
         return Err(Refusal::Certificate);
     }

@@ -34,7 +34,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// Length after the prefix.
+    /// The length of the message after its prefix.
     pub(super) const REST_BYTES: usize = 1 + 1 + 16 + 8 + 8 + 32;
 
     const SECRET: u8 = 1;
@@ -60,8 +60,11 @@ impl Hello {
             (self.from.is_some(), Self::FROM),
             (self.to.is_some(), Self::TO),
         ] {
-            flags |= if is_set { flag } else { 0 };
+            if is_set {
+                flags |= flag;
+            }
         }
+
         let mut out = Vec::with_capacity(PREFIX_BYTES + Self::REST_BYTES);
         out.put_slice(&MAGIC);
         out.put_u8(VERSION);
@@ -78,13 +81,19 @@ impl Hello {
     pub(super) fn decode(rest: &[u8; Self::REST_BYTES]) -> Self {
         let mut rest = rest.as_slice();
         let flags = rest.get_u8();
+        let channel = rest.get_u8();
+        let cluster = Uuid::from_u128(rest.get_u128());
+        let from = NodeId::new(rest.get_u64());
+        let to = NodeId::new(rest.get_u64());
+
+        // Optional fields are always on the wire, and the flags say which of them are set.
         let has = |flag| flags & flag != 0;
         Self {
             secret: has(Self::SECRET),
-            channel: rest.get_u8(),
-            cluster: Some(Uuid::from_u128(rest.get_u128())).filter(|_| has(Self::CLUSTER)),
-            from: Some(NodeId::new(rest.get_u64())).filter(|_| has(Self::FROM)),
-            to: Some(NodeId::new(rest.get_u64())).filter(|_| has(Self::TO)),
+            channel,
+            cluster: has(Self::CLUSTER).then_some(cluster),
+            from: has(Self::FROM).then_some(from),
+            to: has(Self::TO).then_some(to),
             nonce: *rest.first_chunk().expect("32 bytes are left"),
         }
     }
@@ -105,12 +114,15 @@ pub(super) fn encode_outcome(outcome: HandshakeOutcome) -> [u8; OUTCOME_BYTES] {
     out
 }
 
-/// `None` if this version knows no such outcome. Each has only one encoding, so that the proof covers all its bytes.
+/// Decodes an outcome, or returns `None` if it is unknown. Only the canonical encoding is accepted, so that the proof
+/// covers every received byte.
 fn decode_outcome(bytes: &[u8; OUTCOME_BYTES]) -> Option<HandshakeOutcome> {
     let mut rest = bytes.as_slice();
-    let (code, detail) = (rest.get_u8(), rest.get_u128().to_be_bytes());
+    let code = rest.get_u8();
+    let detail = rest.get_u128().to_be_bytes();
+
     let outcome = if code == 0 { Ok(()) } else { Err(Refusal::decode(code, detail)?) };
-    (encode_outcome(outcome) == *bytes).then_some(outcome)
+    if encode_outcome(outcome) == *bytes { Some(outcome) } else { None }
 }
 
 /// The callee's first message.
@@ -121,7 +133,7 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// Length after the prefix.
+    /// The length of the message after its prefix.
     pub(super) const REST_BYTES: usize = OUTCOME_BYTES + 32;
 
     pub(super) fn new(outcome: HandshakeOutcome) -> Self {

@@ -14,11 +14,12 @@ const SIGHTING_TTL: Duration = Duration::from_secs(10);
 /// Evidence of another cluster that has the same secret.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Sighting {
-    /// This node of it has called this one as a member.
+    /// The node with this id in the other cluster has called this node as if it were a member there.
     Call(NodeId),
-    /// It has answered at this address of `--join`.
+    /// The other cluster has answered at this `--join` address.
     Seed(String),
-    /// The same, but this node's cluster once had other members, whose address a new cluster may reuse.
+    /// Like `Seed`, but this node's cluster once had other members, so a new cluster may just be reusing one of their
+    /// addresses.
     ReusedSeed(String),
 }
 
@@ -44,7 +45,7 @@ impl LastContact {
         self.lock().nodes.retain(|node, _| is_member(*node));
     }
 
-    /// The recent sightings of other clusters, with the id of each, in the order of their variants.
+    /// The recent sightings, each with the other cluster's id, sorted in the order of [`Sighting`]'s variants.
     pub(crate) fn sightings(&self) -> Vec<(Sighting, Uuid)> {
         let sightings = &mut self.lock().sightings;
         sightings.retain(|_, at| at.elapsed() < SIGHTING_TTL);

@@ -81,6 +81,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 self.last_contact.record();
                 return Ok(frame);
             }
+
             let read = self.io.read_buf(self.decoder.read_buffer());
             match timeout_at(self.last_received + IDLE_TIMEOUT, read).await {
                 Ok(Ok(0)) => return Err(LinkError::Closed),
@@ -105,7 +106,7 @@ pub(super) struct FrameWriter<W> {
 }
 
 /// The source of the frames that a [`FrameWriter`] sends.
-pub(super) trait Outbox {
+pub(super) trait FrameSource {
     /// Waits until there are frames to send and moves them to `frames`, up to about `bytes_max`. `false` if there will
     /// be no more. Nothing is lost if the future is dropped.
     fn take(&mut self, frames: &mut Vec<Frame>, bytes_max: usize) -> impl Future<Output = bool> + Send;
@@ -116,22 +117,23 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { io, mac, buffer: BytesMut::new() }
     }
 
-    /// Sends heartbeats and the frames of `outbox`, until there will be no more.
+    /// Sends heartbeats and the frames of `source`, until there will be no more.
     ///
     /// # Errors
     /// The connection has ended.
-    pub(super) async fn run(mut self, mut outbox: impl Outbox) -> Result<(), LinkError> {
+    pub(super) async fn run(mut self, mut source: impl FrameSource) -> Result<(), LinkError> {
         let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut frames = Vec::new();
         loop {
             let more = tokio::select! {
-                more = outbox.take(&mut frames, WRITE_BYTES) => more,
+                more = source.take(&mut frames, WRITE_BYTES) => more,
                 _ = heartbeats.tick() => {
                     frames.push(Frame::Heartbeat);
                     true
                 }
             };
+
             for frame in frames.drain(..) {
                 frame.encode(self.mac.as_mut(), &mut self.buffer);
             }
@@ -152,6 +154,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
                 Err(_) => return Err(LinkError::Stalled),
             }
         }
+
         // TLS may still hold the last records.
         timeout(WRITE_TIMEOUT, self.io.flush()).await.map_err(|_| LinkError::Stalled)??;
         if large {
@@ -162,10 +165,10 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 }
 
-/// Size limit of all unanswered requests on one connection. Enough for four of the largest.
+/// The size limit of all unanswered requests on one connection. It allows four requests of the maximum size.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// In bytes. Smaller requests count as this much, so that at most 1,024 are in flight.
+/// Smaller requests count as this many bytes, so that at most 1,024 requests are in flight.
 pub const IN_FLIGHT_BYTES_MIN: usize = 64 * 1024;
 
 /// Limits what is in flight on one connection. Both sides count alike: the caller sends no more than is allowed, so the

@@ -35,8 +35,8 @@ pub(super) struct FrameMac {
 }
 
 impl FrameMac {
-    /// In bytes: half of the hash, as usual (RFC 2104, section 5). A forged tag is right once in 2^128 times, and the first
-    /// wrong one closes the connection.
+    /// A tag is the first half of the HMAC (RFC 2104, section 5). A forged tag is accepted with a probability of
+    /// 2^-128, and the first wrong tag closes the connection.
     pub(super) const TAG_BYTES: usize = 16;
 
     pub(super) fn new(key: MacKey) -> Self {

@@ -28,9 +28,9 @@ pub enum SecretError {
 }
 
 impl Secret {
-    /// In bytes. 128 bits, if they are random.
+    /// The minimum length, which gives 128 bits of security if the bytes are random.
     pub const LEN_BYTES_MIN: usize = 16;
-    /// In bytes. Only a wrong file is longer.
+    /// The maximum length. Anything longer probably comes from the wrong file.
     pub const LEN_BYTES_MAX: usize = 4096;
 
     /// Ignores surrounding ASCII whitespace, which editors and `echo` add.

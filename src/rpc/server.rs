@@ -17,7 +17,7 @@ use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::{self, Callers, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 use super::last_contact::ContactRecorder;
-use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError, Outbox, Permit};
+use super::link::{FrameReader, FrameSource, FrameWriter, InFlightBytes, LinkError, Permit};
 use crate::domain::NodeId;
 use crate::tls::{MutualTls, PeerCertificate};
 
@@ -62,11 +62,13 @@ impl Connection {
     ) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
+
         let Some(tls) = &local.tls else {
             let (hello, macs) = handshake::accept(&mut stream, local, callers, |_| true).await?;
             let (read, write) = stream.into_split();
             return Ok(Self::open(local, Caller { hello, address, certificate: None }, macs, read, write));
         };
+
         // Boxed, so that connections without TLS don't need the memory for it.
         Box::pin(Self::accept_tls(callers, local, tls, stream, address, member_address)).await
     }
@@ -87,6 +89,7 @@ impl Connection {
             }
             Err(_) => return Err(HandshakeError::Timeout),
         };
+
         let certificate_matches = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
         let (hello, macs) = handshake::accept(&mut stream, local, callers, certificate_matches).await?;
         let (read, write) = tokio::io::split(stream);
@@ -99,12 +102,14 @@ impl Connection {
         W: AsyncWrite + Send + Unpin + 'static,
     {
         let (sender, requests) = mpsc::unbounded_channel();
-        let (stop, Caller { hello, address, .. }) = (local.stop.clone(), caller.clone());
+        let Caller { hello, address, .. } = caller;
+        let stop = local.stop.clone();
         let broken_connections = Arc::clone(&local.given_up);
-        let last_contact = local.last_contact.recorder(hello.from.filter(|_| hello.certificate_matches()));
+        let verified_node = if hello.certificate_matches() { hello.from } else { None };
+        let last_contact = local.last_contact.recorder(verified_node);
+
         local.tasks.spawn(async move {
             let ended = stop.run_until_cancelled(exchange(read, write, macs, last_contact, sender)).await;
-            // The connection's traffic class.
             let channel = hello.channel();
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
@@ -156,9 +161,9 @@ pub struct Request {
 #[derive(Debug)]
 pub struct Replier {
     id: u64,
-    /// `None` once it is answered.
+    /// Counts the request as in flight. `None` once the request is answered.
     permit: Option<Permit>,
-    /// Bounded by the requests in flight: each has one response.
+    /// This queue is bounded in practice, because it holds at most one response per request in flight.
     responses: mpsc::UnboundedSender<Response>,
 }
 
@@ -177,7 +182,7 @@ pub struct ResponseTooLarge {
 }
 
 impl Replier {
-    /// Does nothing if the connection has ended.
+    /// Sends the response, unless the connection has ended.
     ///
     /// # Errors
     /// The response is too large.
@@ -214,6 +219,7 @@ async fn exchange(
     let (sender, responses) = mpsc::unbounded_channel();
     let receiving = receive(FrameReader::new(read, macs.receiving, last_contact), requests, sender);
     let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Responses(responses)));
+
     tokio::select! {
         received = receiving => received?,
         ended = &mut sending => return ended,
@@ -233,6 +239,7 @@ async fn receive<R: AsyncRead + Unpin>(
             frame = reader.next() => frame?,
             () = requests.closed() => return Ok(()),
         };
+
         match frame {
             Frame::Request { id, kind, timeout_ms, payload } => {
                 let deadline = Instant::now() + Duration::from_millis(timeout_ms.into());
@@ -251,11 +258,12 @@ async fn receive<R: AsyncRead + Unpin>(
 
 struct Responses(mpsc::UnboundedReceiver<Response>);
 
-impl Outbox for Responses {
+impl FrameSource for Responses {
     async fn take(&mut self, frames: &mut Vec<Frame>, bytes_max: usize) -> bool {
         let Some(mut response) = self.0.recv().await else {
             return false;
         };
+
         let mut bytes = 0;
         loop {
             bytes += response.frame.len_bytes();

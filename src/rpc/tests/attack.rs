@@ -43,10 +43,11 @@ impl Change {
     }
 
     async fn relay(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
-        // Byte by byte, since a handshake may end before `skip`.
+        // Forward byte by byte, since the handshake may end before `skip` bytes have arrived.
         for _ in 0..self.skip {
             to.write_u8(from.read_u8().await?).await?;
         }
+
         let mut window = vec![0; self.window];
         from.read_exact(&mut window).await?;
         to.write_all(&(self.change)(window)).await?;
@@ -65,7 +66,9 @@ async fn tampering_proxy(address: String, change: Change) -> String {
             for socket in [&client, &server] {
                 socket.set_nodelay(true).expect("a socket");
             }
-            let ((client_read, client_write), (server_read, server_write)) = (client.into_split(), server.into_split());
+
+            let (client_read, client_write) = client.into_split();
+            let (server_read, server_write) = server.into_split();
             let unchanged = Change { to_callee: !change.to_callee, skip: 0, window: 0, change: Arc::new(|none| none) };
             let (to_callee, to_caller) = if change.to_callee { (change, unchanged) } else { (unchanged, change) };
             tokio::spawn(to_callee.relay(client_read, server_write));
@@ -97,7 +100,7 @@ async fn counting_server() -> (String, mpsc::UnboundedReceiver<usize>) {
     (address, executed)
 }
 
-/// Enough for a call, if nothing is wrong; a length that was increased is noticed only by this timeout.
+/// Long enough for a healthy call. If a frame's length was increased on the way, only this timeout ends the call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Makes three calls at once through `change`. Returns how many were executed, and how many answered.
@@ -108,6 +111,7 @@ async fn call_thrice(change: Change) -> (usize, usize) {
     for _ in 0..3 {
         pending.push(peer.send(7, payload(TEXT), CALL_TIMEOUT).await.expect("queued"));
     }
+
     let mut answered = 0;
     for pending in pending {
         match with_timeout(pending.response()).await {
@@ -119,6 +123,7 @@ async fn call_thrice(change: Change) -> (usize, usize) {
             Err(error) => panic!("{error:?}"),
         }
     }
+
     drop(peer);
     (with_timeout(executed.recv()).await.expect("a connection"), answered)
 }
@@ -169,7 +174,8 @@ async fn frames_that_are_replayed_dropped_or_reordered_are_not_executed() {
 async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
     let macs = async || {
         let (mut client, mut server) = tokio::io::duplex(1024);
-        let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+        let caller = node(1, Some(SECRET));
+        let callee = node(2, Some(SECRET));
         let (initiating, accepting) = tokio::join!(
             initiate(&mut client, &caller, Channel::Append, None),
             accept(&mut server, &callee, Callers::All, |_| true)
@@ -181,7 +187,9 @@ async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
         decoder.read_buffer().extend_from_slice(sent);
         assert_eq!(decoder.next(), expected);
     };
-    let ((mut caller, callee), (other_caller, other_callee)) = (macs().await, macs().await);
+
+    let (mut caller, callee) = macs().await;
+    let (other_caller, other_callee) = macs().await;
     let mut sent = BytesMut::new();
     Frame::Heartbeat.encode(caller.sending.as_mut(), &mut sent);
     check(&sent, callee.receiving, Ok(Some(Frame::Heartbeat)));

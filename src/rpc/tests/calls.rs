@@ -20,7 +20,7 @@ fn assert_lost(result: Result<Bytes, CallError>, expected: fn(&LinkError) -> boo
 async fn many_calls_at_once_each_get_their_own_response() {
     for secret in [None, Some(SECRET)] {
         let peer = peer(&echo(node(2, secret)).await, secret);
-        // More than may be in flight at once.
+        // These are more calls than may be in flight at once.
         let calls = (0..3000).map(|n| {
             let peer = peer.clone();
             async move { peer.call(0, payload(&n.to_string()), TEST_TIMEOUT).await.map(|response| (n, response)) }
@@ -38,12 +38,14 @@ async fn a_request_arrives_with_its_kind_payload_and_deadline() {
     let peer = peer(&address, Some(SECRET));
     let time = TEST_TIMEOUT * 2;
     let sent = peer.send(42, payload("hello"), time).await.expect("queued");
+
     let mut connection = accepted(&mut connections).await;
     assert_eq!(connection.hello().from, Some(NodeId::new(1)));
     let request = request(&mut connection).await;
     assert_eq!((request.kind, &request.payload), (42, &payload("hello")));
     let left = request.deadline.saturating_duration_since(tokio::time::Instant::now());
     assert!(left > time - TEST_TIMEOUT && left <= time, "{left:?}");
+
     request.replier.respond(payload("there")).expect("small");
     assert_eq!(with_timeout(sent.response()).await.expect("answered"), payload("there"));
 }
@@ -70,6 +72,7 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
     for n in 0..500_u32 {
         pending.push(with_timeout(peer.send(0, payload(&n.to_string()), TEST_TIMEOUT)).await.expect("queued"));
     }
+
     let mut connection = accepted(&mut connections).await;
     let mut requests = Vec::new();
     for n in 0..500_u32 {
@@ -77,6 +80,7 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
         assert_eq!(request.payload, payload(&n.to_string()));
         requests.push(request);
     }
+
     for request in requests.into_iter().rev() {
         request.replier.respond(request.payload).expect("small");
     }
@@ -123,7 +127,7 @@ async fn many_large_responses_all_arrive() {
 
 #[tokio::test]
 async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
-    // Bound, so that no other test gets the port.
+    // The socket is bound without listening, so that no other test gets the port.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     let address = socket.local_addr().expect("bound").to_string();
@@ -181,6 +185,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), Some(SECRET));
     let other = peer.send(0, payload("other"), TEST_TIMEOUT).await.expect("queued");
+
     // Does the handshake and then sends nothing, not even heartbeats.
     let callee = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
@@ -243,6 +248,7 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
     let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
+
     drop(peer);
     let more = clone.send(0, payload("y"), TEST_TIMEOUT).await.expect("queued");
     assert_eq!(request(&mut connection).await.payload, payload("y"));
@@ -259,12 +265,14 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
 
 #[tokio::test]
 async fn stopping_a_node_ends_all_its_connections_and_tasks() {
-    let (caller, callee) = (node(1, None), node(2, None));
+    let caller = node(1, None);
+    let callee = node(2, None);
     let (address, mut connections) = listen(callee.clone()).await;
     let peer = Peer::new(caller.clone(), target(&address));
     let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
+
     callee.stop.cancel();
     assert!(with_timeout(connection.next_request()).await.is_none());
     assert_lost(with_timeout(sent.response()).await, |error| matches!(error, LinkError::Closed));
@@ -290,7 +298,7 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
     kept.replier.respond(payload("late")).expect("small");
     assert_eq!(with_timeout(sent.response()).await.expect("answered"), payload("late"));
 
-    // The connection may still be closing under this call; then it wasn't answered, and the one after it is.
+    // The first call may still use the closing connection and fail. The next one reconnects.
     let serve = async {
         let mut connection = accepted(&mut connections).await;
         request(&mut connection).await.replier.respond(payload("second")).expect("small");

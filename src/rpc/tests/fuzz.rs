@@ -20,6 +20,7 @@ fn fuzz_frames() {
     ];
     let mut corpus: Vec<_> = frames.iter().map(|frame| encoded(std::slice::from_ref(frame))).collect();
     corpus.push(encoded(&frames));
+
     // A frame may announce the largest payload, and then memory is allocated for it.
     let alloc_base_bytes = 2 * PAYLOAD_BYTES_MAX as u64;
     Target { alloc_base_bytes, ..Target::new("frames between nodes", corpus) }.run(|mut input| {
@@ -50,8 +51,10 @@ fn fuzz_handshakes() {
     let from_callee = [Ok(()), Err(Refusal::SecretMismatch)]
         .map(|outcome| [Challenge::new(outcome).encode(), finished.encode()].concat());
     let corpus = from_caller.into_iter().chain(from_callee).collect();
+
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
-    let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));
+    let with_secret = node(2, Some(SECRET));
+    let without_secret = node(2, None);
     // Handshakes are slow.
     Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {

@@ -109,6 +109,7 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
         let (mut client, mut server) = duplex(1024);
         let mut hello = Hello::new(false, Channel::Append, Some(CLUSTER), None, None).encode();
         hello[at] = value;
+
         let callee = node(2, None);
         let (callee_result, challenge) = with_timeout(async {
             tokio::join!(accept(&mut server, &callee, Callers::All, |_| true), async {
@@ -156,6 +157,7 @@ async fn a_called_node_that_does_not_know_the_secret_is_detected() {
         server.read_exact(&mut [0; 32]).await.expect("a proof");
         server.write_all(&Finished { outcome: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
     };
+
     let caller = node(1, Some(SECRET));
     let (caller_result, ()) =
         tokio::join!(with_timeout(initiate(&mut client, &caller, Channel::Append, None)), impostor);
@@ -212,6 +214,7 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
         ));
         assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
     }
+
     let started = Instant::now();
     let (mut client, _server) = duplex(1024);
     assert!(matches!(
@@ -265,7 +268,8 @@ proptest! {
 
 /// Does a handshake over a pipe. Returns the callee's connection.
 async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Option<&str>) -> Connection {
-    let (caller, callee) = (node(1, secret), node(2, secret));
+    let caller = node(1, secret);
+    let callee = node(2, secret);
     let (caller_result, callee_result) = tokio::join!(
         initiate(client, &caller, Channel::Append, None),
         accept(&mut server, &callee, Callers::All, |_| true)
@@ -280,7 +284,8 @@ async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Op
 async fn record_handshake() -> [Vec<u8>; 2] {
     let (client, server) = duplex(1024);
     let [mut client, mut server] = [client, server].map(|stream| RecordingStream { stream, written: Vec::new() });
-    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+    let caller = node(1, Some(SECRET));
+    let callee = node(2, Some(SECRET));
     let (admitted, _) = tokio::join!(
         initiate(&mut client, &caller, Channel::Append, None),
         accept(&mut server, &callee, Callers::All, |_| true)

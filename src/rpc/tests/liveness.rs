@@ -28,6 +28,7 @@ async fn call(client: DuplexStream) -> (oneshot::Receiver<CallResult>, oneshot::
     let permit = InFlightBytes::new().acquire(1).await;
     let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, response, permit };
     let (calls, _) = Calls::starting_with(call);
+
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
         let (read, write) = split(client);
@@ -75,6 +76,7 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
     header.extend([0; 12]);
     header.extend(1_000_000_u32.to_be_bytes());
     client.write_all(&header).await.expect("open");
+
     let trickle = async {
         while client.write_all(&[0]).await.is_ok() {
             sleep(Duration::from_secs(1)).await;
@@ -89,7 +91,7 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
 
 #[tokio::test(start_paused = true)]
 async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
-    // Heartbeats in, nothing out: the pipe fills, and the response never fits.
+    // The caller sends heartbeats but never reads, so the pipe fills up before the response is written.
     let (client, server) = duplex(64);
     let (_reader, mut writer) = split(client);
     let mut connection = open(server);
@@ -126,6 +128,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
     for _ in 0..=requests_max {
         writer.write_all(&bytes).await.expect("open");
     }
+
     let mut requests = Vec::new();
     while let Ok(request) = timeout(IDLE_TIMEOUT * 2, connection.next_request()).await {
         requests.push(request.expect("backpressure must not trigger the idle timeout"));

@@ -23,7 +23,7 @@ use crate::domain::NodeId;
 const CLUSTER: Uuid = Uuid::from_u128(0x1234);
 const SECRET: &str = "correct horse battery staple";
 
-/// Longer than anything here takes.
+/// A timeout that no passing test reaches.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of calls that should expire after they were sent: longer than any scheduling stall on a busy machine.
@@ -61,7 +61,8 @@ async fn listen(local: Endpoint) -> (String, mpsc::UnboundedReceiver<Accepted>) 
     let (sender, receiver) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (local, sender) = (local.clone(), sender.clone());
+            let local = local.clone();
+            let sender = sender.clone();
             // Node 1 is known, the others are new.
             let address = |node: NodeId| (node.get() == 1).then(|| "127.0.0.1:7376".to_owned());
             tokio::spawn(async move { sender.send(Connection::accept(&local, stream, address).await) });

@@ -64,7 +64,8 @@ async fn nodes_with_certificates_of_one_authority_need_no_secret_and_may_have_on
 
 #[tokio::test]
 async fn a_certificate_of_another_authority_is_refused_by_either_side() {
-    let (ours, theirs) = (Cluster::new(), Cluster::new());
+    let ours = Cluster::new();
+    let theirs = Cluster::new();
     let refused = call(theirs.node(1, "127.0.0.1"), ours.node(2, "127.0.0.1"), Channel::Join).await;
     // The caller is the first to see the other's certificate.
     let [caller, callee] = refused.expect_err("different authorities");
@@ -110,7 +111,8 @@ async fn a_member_must_have_a_certificate_for_its_address() {
         let expected = Refusal::Certificate.to_string();
         assert!(refused.iter().all(|reason| reason.contains(&expected)), "{refused:?}");
     }
-    // On the status channel it may announce its new address.
+
+    // The status channel admits the caller, so that it can announce its new address.
     let hello = call(cluster.node(1, "127.0.0.2"), callee(), Channel::Status).await.expect("admitted");
     assert!(!hello.certificate_matches());
     let hello = call(cluster.node(3, "127.0.0.2"), callee(), Channel::Append).await.expect("a new node");
