@@ -15,10 +15,11 @@ use crate::domain::Timestamp;
 use crate::node::{Node, WebhookLoss};
 use crate::text::with_causes;
 
-/// So many topics of a gap are named in the finding.
+/// The maximum number of a gap's topics that its finding names.
 const NAMED_TOPICS_MAX: usize = 3;
 
-/// A receiver is down once its requests have failed for this long. Halving a batch down to one message takes less.
+/// A receiver counts as down once requests have failed for this long. That leaves time to halve a batch down to one
+/// message.
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct Courier<'a> {
@@ -42,49 +43,63 @@ impl<'a> Courier<'a> {
 
     /// Tries until the receiver has acknowledged a request.
     async fn deliver(&mut self) {
-        let (webhook, mut failing_since) = (self.node.webhook(), None);
-        while let Err(Pause { least, more }) = self.post().await {
+        let webhook = self.node.webhook();
+        let mut failing_since = None;
+        while let Err(Pause { mandatory, skippable }) = self.post().await {
             let is_down = failing_since.get_or_insert_with(Instant::now).elapsed() >= DOWN_AFTER;
             if is_down {
                 webhook.update(|status| status.is_down = true);
                 self.intake.remove_lost(true);
             }
+
             let receiver_accepts_other_messages =
                 is_down && webhook.status().stuck.is_some() && self.accepts_empty_batch().await;
             webhook.update(|status| status.receiver_accepts_other_messages = receiver_accepts_other_messages);
-            self.intake.during(sleep(least)).await;
-            let _ = self.intake.during(timeout(more, webhook.skip_requested())).await;
-            if self.intake.queue.first().is_some_and(|first| webhook.take_skip_request(&first)) {
+
+            self.intake.read_during(sleep(mandatory)).await;
+            let _ = self.intake.read_during(timeout(skippable, webhook.skip_requested())).await;
+
+            if let Some(first) = self.intake.queue.first()
+                && webhook.take_skip_request(&first)
+            {
                 self.intake.queue.skip();
             }
             self.intake.remove_lost(false);
         }
     }
 
-    /// Makes one attempt with the first events.
+    /// Makes one attempt to deliver the batch at the front of the queue. On failure, returns how long to wait.
     async fn post(&mut self) -> Result<(), Pause> {
-        let (webhook, batch) = (self.node.webhook(), self.intake.queue.batch(self.pace.parts_max()));
-        let (parts, messages, events) = (batch.parts(), batch.messages.len(), batch.events);
+        let webhook = self.node.webhook();
+        let batch = self.intake.queue.batch(self.pace.parts_max());
+        let parts = batch.parts();
+        let messages = batch.messages.len();
+        let events = batch.events;
+
         if parts > 0 {
             webhook.update(|status| {
                 status.oldest = self.intake.queue.oldest().or(status.oldest).or(Some(Timestamp::now()));
                 status.loss = batch.gap.and_then(loss).or(status.loss.take());
             });
-            let (body, gap) = (batch.body(), batch.gap.map(Gap::json));
-            let answer = self.intake.during(self.receiver.post(&body)).await;
+
+            let body = batch.body();
+            let gap = batch.gap.map(Gap::json);
+            let answer = self.intake.read_during(self.receiver.post(&body)).await;
             let text = answer.as_ref().map_or_else(|error| with_causes(error), ToString::to_string);
             webhook.update(|status| status.last_answer = Some((Timestamp::now(), text)));
             if let Err(error) = answer {
-                return Err(self.fail(parts, &error));
+                return Err(self.record_failure(parts, &error));
             }
+
             if let Some(gap) = gap {
                 warn!(gap, "the webhook has told its receiver of a gap");
             }
             if webhook.status().failure.is_some() {
                 info!("the webhook works again");
             }
-            self.pace.succeed(parts);
+            self.pace.record_success(parts);
         }
+
         self.intake.acknowledge(events);
         webhook.update(|status| {
             status.delivered += messages as u64;
@@ -95,26 +110,30 @@ impl<'a> Courier<'a> {
         Ok(())
     }
 
-    /// Tells a receiver that fails on one message from one that fails on all.
+    /// Posts an empty batch, to distinguish a receiver that fails on one message from one that fails on every request.
     async fn accepts_empty_batch(&mut self) -> bool {
-        self.intake.during(self.receiver.post(&Batch::default().body())).await.is_ok()
+        self.intake.read_during(self.receiver.post(&Batch::default().body())).await.is_ok()
     }
 
-    fn fail(&mut self, parts: usize, error: &PostError) -> Pause {
-        super::fail(self.node, error);
-        let stuck = self.intake.queue.first().filter(|_| parts == 1 && error.may_be_about_the_body());
+    fn record_failure(&mut self, parts: usize, error: &PostError) -> Pause {
+        super::record_failure(self.node, error);
+
+        let may_be_stuck = parts == 1 && error.may_be_about_the_body();
+        let stuck = if may_be_stuck { self.intake.queue.first() } else { None };
         self.node.webhook().update(|status| status.stuck = stuck);
-        self.pace.fail(parts, error.is_rate_limit(), error.retry_after())
+        self.pace.record_failure(parts, error.is_rate_limit(), error.retry_after())
     }
 }
 
-/// `None` for what the operator has done, and knows of.
+/// Describes a gap for a finding. Returns `None` if the operator caused the gap, by a restore or a skip, and so knows
+/// of it.
 fn loss(gap: &Gap) -> Option<WebhookLoss> {
     let cause = match gap.reason {
         Reason::Retention | Reason::Overrun => "their topics no longer keep them",
         Reason::Recreated => "their topics were deleted",
         Reason::Epoch | Reason::Skipped => return None,
     };
+
     let names: String = gap.topics.iter().take(NAMED_TOPICS_MAX).map(|topic| format!(" {topic:?}")).collect();
     let more = if gap.topics.len() > NAMED_TOPICS_MAX { " and others" } else { "" };
     let colon = if names.is_empty() { "" } else { ":" };

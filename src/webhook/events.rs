@@ -1,4 +1,4 @@
-//! What the webhook has to tell, read from a stream.
+//! Reads the webhook's messages and gaps from a stream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::node::{Node, Start, Stream};
 /// The most topics that a gap names.
 const GAP_TOPICS_MAX: u8 = 100;
 
-/// The pause before a stream is opened again. It ends when a disk can't be read, or streams are moved to other nodes.
+/// The delay before a stream is reopened. A stream ends if the disk can't be read, or if streams are moved to other
+/// nodes.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -29,7 +30,7 @@ pub(super) struct Chunk {
 
 #[derive(Debug)]
 pub(super) struct Event {
-    /// Where to resume after it.
+    /// The cursor from which to resume after this event.
     pub(super) id: Cursor,
     pub(super) content: Content,
 }
@@ -38,7 +39,7 @@ pub(super) struct Event {
 pub(super) enum Content {
     Message(Message),
     Gap(Gap),
-    /// Only its id matters.
+    /// An event that only advances the cursor, and is not sent to the receiver.
     Progress,
 }
 
@@ -46,11 +47,11 @@ pub(super) enum Content {
 pub(super) struct Message {
     pub(super) topic: TopicName,
     pub(super) created_at: Timestamp,
-    /// As it is sent.
+    /// The message as it is sent to the receiver.
     pub(super) json: String,
 }
 
-/// The data of `repl.gap`, and what only the webhook adds to it.
+/// The data of a `repl.gap` event, plus the webhook's own field `truncated`.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Gap {
@@ -58,7 +59,7 @@ pub(super) struct Gap {
     first_available: String,
     pub(super) reason: Reason,
     pub(super) topics: Vec<String>,
-    /// Whether topics that it doesn't name may be affected.
+    /// Whether the gap may also affect topics that are not listed in `topics`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
 }
@@ -70,7 +71,7 @@ pub(super) enum Reason {
     Epoch,
     Overrun,
     Recreated,
-    /// By `repl webhook skip`.
+    /// The operator has skipped a message with `repl webhook skip`.
     Skipped,
 }
 
@@ -83,7 +84,7 @@ struct Reader {
     has_ended: bool,
 }
 
-/// The events after a cursor, in the chunks in which they come. It never ends.
+/// Returns an endless stream of the events after `cursor`, in chunks.
 pub(super) fn after(node: &Node, selection: &Selection, cursor: Cursor) -> BoxStream<'static, Chunk> {
     let reader = Reader { node: node.clone(), selection: selection.clone(), cursor, stream: None, has_ended: false };
     stream::unfold(reader, async |mut reader| Some((reader.read().await, reader))).boxed()
@@ -91,11 +92,12 @@ pub(super) fn after(node: &Node, selection: &Selection, cursor: Cursor) -> BoxSt
 
 impl Gap {
     pub(super) fn new(requested: Cursor, first_available: Cursor, reason: Reason, topics: Vec<String>) -> Self {
-        let (requested, first_available) = (requested.to_string(), first_available.to_string());
+        let requested = requested.to_string();
+        let first_available = first_available.to_string();
         Self { requested, first_available, reason, topics, truncated: false }.limited()
     }
 
-    /// Makes it stand for a later gap, too.
+    /// Merges a later gap into this one.
     pub(super) fn extend(&mut self, later: Self) {
         let topics: BTreeSet<_> = self.topics.drain(..).chain(later.topics).collect();
         self.truncated |= later.truncated || topics.len() > GAP_TOPICS_MAX.into();
@@ -103,6 +105,7 @@ impl Gap {
         self.first_available = later.first_available;
     }
 
+    /// Limits the list of topics, and records whether it is incomplete.
     fn limited(mut self) -> Self {
         // The names of topics that were deleted long ago are forgotten.
         let has_lost_names = self.topics.is_empty() && self.reason != Reason::Epoch;
@@ -123,9 +126,10 @@ impl Reader {
         }
         if self.stream.is_none() {
             let request = StreamRequest::new(self.selection.clone(), Encoding::Full, Start::Cursor(self.cursor));
-            // One more shows that the list is cut short.
+            // Ask for one extra topic per gap, to detect when the list must be truncated.
             self.stream = self.node.open_stream(StreamRequest { gap_topics_max: GAP_TOPICS_MAX + 1, ..request }).ok();
         }
+
         let next = match &mut self.stream {
             Some(stream) => {
                 stream.rearm_ready_event();
@@ -134,9 +138,11 @@ impl Reader {
             None => None,
         };
         let Some((text, is_caught_up)) = next else {
-            (self.stream, self.has_ended) = (None, true);
+            self.stream = None;
+            self.has_ended = true;
             return Chunk::default();
         };
+
         let events: Vec<_> = String::from_utf8_lossy(text.as_ref()).split("\n\n").filter_map(Event::parse).collect();
         self.cursor = events.last().map_or(self.cursor, |event| event.id);
         Chunk { events, is_caught_up }
@@ -144,19 +150,21 @@ impl Reader {
 }
 
 impl Event {
-    /// About the memory that it takes. Gaps are few.
+    /// The approximate memory use of the event. The contents of gaps are ignored, since gaps are rare.
     pub(super) fn size_bytes(&self) -> usize {
-        size_of::<Self>()
-            + match &self.content {
-                Content::Message(message) => message.json.capacity() + message.topic.as_str().len(),
-                Content::Gap(_) | Content::Progress => 0,
-            }
+        let heap_bytes = match &self.content {
+            Content::Message(message) => message.json.capacity() + message.topic.as_str().len(),
+            Content::Gap(_) | Content::Progress => 0,
+        };
+        size_of::<Self>() + heap_bytes
     }
 
-    /// Reads an event as this program writes it: with an id, and one line of data. `None` for comments.
+    /// Parses an SSE frame as the broker writes it, with an id and one line of data. Returns `None` for comments.
     fn parse(frame: &str) -> Option<Self> {
         let field = |name: &str| frame.split('\n').find_map(|line| line.strip_prefix(name));
-        let (id, data) = (Cursor::parse(field("id: ")?).ok()?, field("data: ")?);
+        let id = Cursor::parse(field("id: ")?).ok()?;
+        let data = field("data: ")?;
+
         let content = match field("event: ") {
             Some("repl.gap") => Content::Gap(serde_json::from_str::<Gap>(data).expect("a stream's gap").limited()),
             Some(name) if name.starts_with("repl.") => Content::Progress,
@@ -174,6 +182,7 @@ impl Message {
             topic: TopicName,
             created_at: String,
         }
+
         let json = portable(data);
         let Head { topic, created_at } = serde_json::from_str(&json).ok()?;
         Some(Self {

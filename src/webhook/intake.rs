@@ -1,4 +1,4 @@
-//! Reads ahead of the receiver, so that topics may evict what it has yet to get.
+//! Reads messages ahead of the receiver, so that they can be delivered even after their topics have evicted them.
 
 use std::future::pending;
 use std::pin::pin;
@@ -19,17 +19,18 @@ use crate::state::Missed;
 /// Reading pauses while the queue takes this much memory: some 100,000 small messages.
 const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// So often, messages of this age are dropped if their topic was deleted. A receiver that keeps up gets a topic's last ones.
+/// Queued messages of deleted topics are dropped once they are this old, which is checked at the same interval. The
+/// delay lets a receiver that keeps up get a topic's last messages.
 const DELETED_KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// How far the webhook of this node has read and delivered. The default unless it is the leader.
+/// How far this node's webhook has read and delivered. On nodes other than the leader, all fields have their defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// It has read the messages up to here, and can deliver them for as long as this node leads.
+    /// The webhook has read the messages up to this position, and can deliver them for as long as this node leads.
     pub(crate) position: Position,
-    /// Whether it has read all, and reads the next messages as they are published.
+    /// Whether the webhook has read all stored messages, and receives new ones as they are published.
     pub(crate) is_caught_up: bool,
-    /// Whether its queue has been full, and the receiver has yet to work that off.
+    /// Set when the queue becomes full, and cleared when it has drained to less than half.
     pub(crate) is_overloaded: bool,
     /// The receiver has everything up to here. `None` before its first acknowledgement to this leader.
     pub(crate) acknowledged: Option<Cursor>,
@@ -41,7 +42,7 @@ pub(super) struct Intake<'a> {
     node: &'a Node,
     selection: &'a Selection,
     chunks: BoxStream<'static, Chunk>,
-    /// The last event of the chunks so far.
+    /// The cursor of the last event that was read.
     read_up_to: Cursor,
     is_caught_up: bool,
     pub(super) queue: Queue,
@@ -57,24 +58,37 @@ impl<'a> Intake<'a> {
         reading: &'a watch::Sender<Reading>,
     ) -> Self {
         let read_up_to = Cursor { epoch: node.epoch(), ..saved };
-        let (chunks, queue) = (events::after(node, selection, read_up_to), Queue::new(saved, read_up_to));
-        let deleted_removed_at = Instant::now();
-        Self { node, selection, chunks, read_up_to, is_caught_up: false, queue, deleted_removed_at, reading }
+        Self {
+            node,
+            selection,
+            chunks: events::after(node, selection, read_up_to),
+            read_up_to,
+            is_caught_up: false,
+            queue: Queue::new(saved, read_up_to),
+            deleted_removed_at: Instant::now(),
+            reading,
+        }
     }
 
-    /// Waits for an event, and adds those that are there already, up to a batch.
+    /// Waits until the queue has an event, and then reads whatever is available without waiting, up to a full batch.
     pub(super) async fn fill(&mut self) {
         while self.queue.len() == 0 {
             self.read().await;
         }
-        while self.queue.len() < MESSAGES_MAX && self.read().now_or_never().is_some() {}
+        while self.queue.len() < MESSAGES_MAX {
+            let has_read = self.read().now_or_never().is_some();
+            if !has_read {
+                break;
+            }
+        }
+
         if self.deleted_removed_at.elapsed() >= DELETED_KEPT_FOR {
             self.remove_deleted();
         }
     }
 
-    /// Reads on until `work` is done.
-    pub(super) async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+    /// Runs `work`, and keeps reading into the queue until it is done.
+    pub(super) async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
@@ -85,12 +99,16 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Replaces with gaps what was deleted or has expired. `is_down`: also what newer messages have displaced.
+    /// Replaces queued messages that were deleted or have expired with gaps. If the receiver `is_down`, this also
+    /// applies to messages that newer ones have evicted.
     pub(super) fn remove_lost(&mut self, is_down: bool) {
         if is_down && self.is_full() {
-            // A new stream has one gap for all that is lost meanwhile. It opens when it is first read.
-            (self.chunks, self.is_caught_up) = (events::after(self.node, self.selection, self.read_up_to), false);
+            // Replace the stream. The new one opens on its first read, and reports everything lost until then as one
+            // gap.
+            self.chunks = events::after(self.node, self.selection, self.read_up_to);
+            self.is_caught_up = false;
         }
+
         self.queue.remove_lost(|message, position| match self.node.message_loss_reason(&message.topic, position)? {
             Missed::Evicted { .. }
                 if !is_down && self.node.was_evicted_by_newer_messages(&message.topic, message.created_at) =>
@@ -102,7 +120,7 @@ impl<'a> Intake<'a> {
         });
     }
 
-    /// Removes the first events.
+    /// Removes this many delivered events from the front of the queue, and reports the new cursor.
     pub(super) fn acknowledge(&mut self, events: usize) {
         let cursor = self.queue.acknowledge(events);
         self.reading.send_modify(|reading| {
@@ -111,20 +129,29 @@ impl<'a> Intake<'a> {
         });
     }
 
-    /// Tells how far it has come, and adds the next chunk. Never completes if the queue is full. Safe to cancel.
+    /// Reports the current progress, and then queues the next chunk. Never completes if the queue is full. Safe to
+    /// cancel.
     async fn read(&mut self) {
         let is_full = self.is_full();
         self.reading.send_if_modified(|reading| {
-            let (position, is_caught_up) = (self.read_up_to.position, self.is_caught_up && !is_full);
-            let is_overloaded = reading.is_overloaded || is_full;
-            let new = Reading { position, is_caught_up, is_overloaded, has_backlog: self.has_backlog(), ..*reading };
+            let new = Reading {
+                position: self.read_up_to.position,
+                is_caught_up: self.is_caught_up && !is_full,
+                is_overloaded: reading.is_overloaded || is_full,
+                has_backlog: self.has_backlog(),
+                ..*reading
+            };
             std::mem::replace(reading, new) != new
         });
         if is_full {
             return pending().await;
         }
+
         let Chunk { events, is_caught_up } = self.chunks.next().await.expect("they never end");
-        (self.read_up_to, self.is_caught_up) = (events.last().map_or(self.read_up_to, |last| last.id), is_caught_up);
+        if let Some(last) = events.last() {
+            self.read_up_to = last.id;
+        }
+        self.is_caught_up = is_caught_up;
         self.queue.extend(events);
     }
 
@@ -132,9 +159,13 @@ impl<'a> Intake<'a> {
         self.deleted_removed_at = Instant::now();
         let now = Timestamp::now();
         self.queue.remove_lost(|message, position| {
-            let is_deleted =
-                || matches!(self.node.message_loss_reason(&message.topic, position), Some(Missed::Deleted { .. }));
-            (now.since(message.created_at) >= DELETED_KEPT_FOR && is_deleted()).then_some(Reason::Recreated)
+            if now.since(message.created_at) < DELETED_KEPT_FOR {
+                return None;
+            }
+            match self.node.message_loss_reason(&message.topic, position)? {
+                Missed::Deleted { .. } => Some(Reason::Recreated),
+                Missed::Evicted { .. } => None,
+            }
         });
     }
 

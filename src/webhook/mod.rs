@@ -1,24 +1,25 @@
 //! The webhook: the leader posts the messages of some topics to a URL that the operator has configured.
 //!
-//! It reads them as any subscriber does, from a stream, and ahead of the receiver. The cluster remembers how far the receiver
-//! has acknowledged them, so the next leader goes on from there. This is *not* a durable queue: the next leader finds only what
-//! the topics retain, and names the rest as a gap.
+//! The leader reads the messages from a stream, like any subscriber, and queues them for the *receiver* at that URL.
+//! The cluster stores how far the receiver has acknowledged them, and the next leader resumes from there. This is *not*
+//! a durable queue: the next leader can only deliver what the topics still retain, and reports the rest as a gap.
 //!
 //! Invariants:
-//! - One request at a time, in the order of the log. Each message is acknowledged, or is in a gap.
-//! - What was deleted or has expired while a request failed is not posted.
-//! - It reads on while a request is under way or fails, until its queue is full. The outbox only [watches](Reading) that.
+//! - Requests are sent one at a time, in log order. Each message is either acknowledged or covered by a gap.
+//! - A retry leaves out the messages that have been deleted or have expired in the meantime.
+//! - Reading continues while a request is in flight or failing, until the queue is full. The outbox only observes this
+//!   [progress](Reading).
 //! - The saved position is never ahead of what was acknowledged.
-//! - Neither the secret nor the URL, which may hold one, appears in an error.
+//! - Errors contain neither the secret nor the URL, which may include a secret.
 //!
 //! | file | content |
 //! |---|---|
 //! | `courier` | the leader's loop |
-//! | `events`, `portable` | from a stream to messages and gaps that any receiver can decode |
+//! | `events`, `portable` | converting a stream to messages and gaps that any receiver can decode |
 //! | `intake` | reading ahead |
-//! | `queue` | what waits, and the batches of it |
+//! | `queue` | the unacknowledged events, and their batches |
 //! | `pace` | the size of a batch, and the wait after a failure |
-//! | `receiver`, `signature` | a request |
+//! | `receiver`, `signature` | sending and signing a request |
 
 mod courier;
 mod events;
@@ -50,8 +51,8 @@ use crate::node::Node;
 use crate::node::write::WriteError;
 use crate::text::{Input, Placeholders, SecretUrl, with_causes};
 
-/// The least time between two writes of the position, unless the outbox waits for one. The next leader repeats what was
-/// acknowledged since the last write.
+/// The minimum interval between two saves of the cursor, unless the outbox needs one sooner. The next leader delivers
+/// again what was acknowledged after the last save.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,28 +91,33 @@ async fn lead(node: &Node, options: &Options, receiver: &mut Receiver, reading: 
         match node.load_or_init_webhook_cursor(&options.selection, options.since, Instant::now() + WRITE_TIMEOUT).await
         {
             Ok(start) => break start,
-            Err(error) => fail(node, &StartError(error)),
+            Err(error) => record_failure(node, &StartError(error)),
         }
         sleep(BACKOFF.min).await;
     };
     node.webhook().update(|status| status.failure = None);
+
     let courier = Courier::new(node, receiver, Intake::new(node, &options.selection, start, reading));
     tokio::select! {
         never = courier.run() => never,
-        never = save(node, reading.subscribe()) => never,
+        never = keep_cursor_saved(node, reading.subscribe()) => never,
     }
 }
 
-fn fail(node: &Node, error: &(dyn Error + 'static)) {
+fn record_failure(node: &Node, error: &(dyn Error + 'static)) {
     let failure = Some(with_causes(error));
     if node.webhook().status().failure != failure {
         warn!(error, "the webhook fails, and keeps trying");
     }
-    node.webhook().update(|status| (status.failure, status.failures) = (failure, status.failures + 1));
+
+    node.webhook().update(|status| {
+        status.failure = failure;
+        status.failures += 1;
+    });
 }
 
-/// Has the cluster remember what is acknowledged. An idle webhook writes nothing.
-async fn save(node: &Node, mut reading: watch::Receiver<Reading>) -> Infallible {
+/// Saves the acknowledged cursor in the cluster as it advances. An idle webhook writes nothing.
+async fn keep_cursor_saved(node: &Node, mut reading: watch::Receiver<Reading>) -> Infallible {
     let mut saved = None;
     loop {
         let changed = reading.wait_for(|reading| reading.acknowledged != saved);

@@ -1,23 +1,24 @@
-//! How much a request carries, and when one that has failed is tried again.
+//! Adapts the size of batches, and the delay before a failed request is retried.
 
 use std::time::Duration;
 
 use super::queue::MESSAGES_MAX;
 use crate::backoff::Backoff;
 
-/// The longest pause after a failure. Once a batch can't get smaller, it doubles up to the maximum.
+/// The delay after a failure, before jitter shortens it. It only grows once a smaller batch can't help.
 pub(super) const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(60) };
 
-/// The longest `Retry-After` that is honoured. A longer one counts as this.
+/// A longer `Retry-After` is capped at this value.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// A full batch that succeeds grows by this fraction. Doubling would fail with every other request.
+/// After a success, the size limit grows by the batch's size divided by this. With doubling, every other request would
+/// fail at a receiver's limit.
 const GROWTH_DIVISOR: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Pace {
     parts_max: usize,
-    /// The parts of the last attempt, if it has failed. The next has no more, whatever was read meanwhile.
+    /// The size of the last batch, if it failed. Its retry is no larger, even if more messages have been read since.
     failed: Option<usize>,
     /// The failures in a row that a smaller batch could not have avoided.
     failures: usize,
@@ -26,9 +27,9 @@ pub(super) struct Pace {
 /// The wait after a failure.
 #[derive(Debug)]
 pub(super) struct Pause {
-    pub(super) least: Duration,
-    /// This part ends early when the operator skips a message.
-    pub(super) more: Duration,
+    pub(super) mandatory: Duration,
+    /// A further wait, which ends early when the operator skips a message.
+    pub(super) skippable: Duration,
 }
 
 impl Pace {
@@ -40,26 +41,31 @@ impl Pace {
         self.parts_max.min(self.failed.unwrap_or(MESSAGES_MAX))
     }
 
-    /// A batch with so many parts was acknowledged.
-    pub(super) fn succeed(&mut self, parts: usize) {
+    /// Records that a batch of this size was acknowledged.
+    pub(super) fn record_success(&mut self, parts: usize) {
         self.parts_max = MESSAGES_MAX.min(self.parts_max + parts.div_ceil(GROWTH_DIVISOR));
         self.failed = None;
         self.failures = 0;
     }
 
-    /// A batch with so many parts has failed. Smaller ones are no help against a limit on the number of requests.
-    pub(super) fn fail(&mut self, parts: usize, is_rate_limit: bool, retry_after: Duration) -> Pause {
+    /// Records that a batch of this size has failed, and returns how long to wait. Halves the size limit unless the
+    /// failure is due to a rate limit, against which smaller batches don't help.
+    pub(super) fn record_failure(&mut self, parts: usize, is_rate_limit: bool, retry_after: Duration) -> Pause {
         self.failed = Some(parts);
         let backoff = BACKOFF.delay(self.failures).mul_f64(1.0 - fastrand::f64() / 2.0);
+
         if !is_rate_limit {
-            // One part that fails alone says nothing about the size.
-            self.parts_max = if parts > 1 { parts } else { self.parts_max }.div_ceil(2);
+            // The failure of a single part doesn't show which size is too large, so the current limit is halved
+            // instead.
+            let too_large = if parts > 1 { parts } else { self.parts_max };
+            self.parts_max = too_large.div_ceil(2);
         }
         if is_rate_limit || parts == 1 {
             self.failures += 1;
         }
-        let least = retry_after.min(RETRY_AFTER_MAX) + backoff.min(BACKOFF.min);
-        Pause { least, more: backoff.saturating_sub(least) }
+
+        let mandatory = retry_after.min(RETRY_AFTER_MAX) + backoff.min(BACKOFF.min);
+        Pause { mandatory, skippable: backoff.saturating_sub(mandatory) }
     }
 }
 
@@ -75,18 +81,18 @@ mod tests {
         let limits = [(100, 1), (50, 1), (25, 1), (13, 1), (7, 1), (4, 1), (2, 1), (1, 1), (1, 2), (1, 4), (1, 8)];
         for (parts, seconds) in limits.into_iter().chain([(1, 16), (1, 32), (1, 60), (1, 60)]) {
             assert_eq!(pace.parts_max(), parts);
-            let (Pause { least, more }, longest) =
-                (pace.fail(parts, false, Duration::ZERO), Duration::from_secs(seconds));
-            assert!((longest / 2..=longest).contains(&(least + more)), "{least:?} + {more:?}");
+            let Pause { mandatory, skippable } = pace.record_failure(parts, false, Duration::ZERO);
+            let longest = Duration::from_secs(seconds);
+            assert!((longest / 2..=longest).contains(&(mandatory + skippable)), "{mandatory:?} + {skippable:?}");
         }
-        (0..30).for_each(|_| pace.succeed(pace.parts_max()));
+        (0..30).for_each(|_| pace.record_success(pace.parts_max()));
         assert_eq!(pace.parts_max(), MESSAGES_MAX);
     }
 
     #[test]
     fn retry_after_is_honoured_up_to_a_bound_and_with_jitter() {
-        let least = |seconds| Pace::new().fail(1, true, Duration::from_secs(seconds)).least;
-        assert_eq!([20, 86_400, u64::MAX].map(|seconds| least(seconds).as_secs()), [20, 300, 300]);
-        assert!((0..10).map(|_| least(20)).collect::<BTreeSet<_>>().len() > 1);
+        let mandatory = |seconds| Pace::new().record_failure(1, true, Duration::from_secs(seconds)).mandatory;
+        assert_eq!([20, 86_400, u64::MAX].map(|seconds| mandatory(seconds).as_secs()), [20, 300, 300]);
+        assert!((0..10).map(|_| mandatory(20)).collect::<BTreeSet<_>>().len() > 1);
     }
 }

@@ -1,18 +1,19 @@
 //! JSON that every receiver can decode.
 //!
-//! A publisher's JSON is kept as it was sent, and the grammar allows more than decoders take. One such value would fail the
-//! whole request, again and again.
+//! A publisher's JSON is stored as it was sent, and the JSON grammar allows values that some decoders reject. One such
+//! value would make the whole request fail on every attempt.
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 
-/// Streams escape these, which doubles their size or more.
+/// The Unicode line breaks that streams escape. The webhook unescapes them, since an escape is at least twice as long.
 const LINE_BREAKS: [u32; 3] = [0x85, 0x2028, 0x2029];
 
 /// Changes compact JSON where a decoder would fail:
 /// - Half a surrogate pair, and NUL at the start of a key, become U+FFFD (PHP).
 /// - A number beyond the range of a double becomes a string (Go; Python for more than 4,300 digits).
 pub(super) fn portable(json: &str) -> String {
-    let (mut out, mut rest) = (String::with_capacity(json.len()), json);
+    let mut out = String::with_capacity(json.len());
+    let mut rest = json;
     while let Some(start) = rest.find(|letter: char| matches!(letter, '"' | '-' | '0'..='9')) {
         let (before, token) = rest.split_at(start);
         out.push_str(before);
@@ -24,7 +25,7 @@ pub(super) fn portable(json: &str) -> String {
     out + rest
 }
 
-/// Returns what follows the number.
+/// Copies the number at the start of `json` to `out`, in quotes if it overflows a double. Returns the remaining input.
 fn copy_number<'a>(json: &'a str, out: &mut String) -> &'a str {
     let end = json.find(|letter: char| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
     let (number, rest) = json.split_at(end.unwrap_or(json.len()));
@@ -33,16 +34,19 @@ fn copy_number<'a>(json: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
-/// `json` begins after the opening quote. Returns what follows the closing one.
+/// Copies a string to `out`. `json` begins after the opening quote. Returns the input after the closing quote.
 fn copy_string<'a>(json: &'a str, out: &mut String) -> &'a str {
     const NUL: &str = r"\u0000";
+
     out.push('"');
-    let (start, mut rest) = (out.len(), json);
+    let start = out.len();
+    let mut rest = json;
     while let Some(end) = rest.find(['"', '\\']) {
         let (plain, special) = rest.split_at(end);
         out.push_str(plain);
         if let Some(after) = special.strip_prefix('"') {
-            if json.starts_with(NUL) && after.starts_with(':') {
+            let is_key = after.starts_with(':');
+            if is_key && json.starts_with(NUL) {
                 out.replace_range(start..start + NUL.len(), REPLACEMENT.encode_utf8(&mut [0; 4]));
             }
             out.push('"');
@@ -53,17 +57,20 @@ fn copy_string<'a>(json: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
-/// Returns what follows the escape.
+/// Copies the escape sequence at the start of `json` to `out`, or writes its replacement. Returns the remaining input.
 fn copy_escape<'a>(json: &'a str, out: &mut String) -> &'a str {
     let unit = |at: usize| u32::from_str_radix(json.get(at..at + 6)?.strip_prefix(r"\u")?, 16).ok();
-    let (length, letter) = match unit(0) {
+    let (length, replacement) = match unit(0) {
         None => (2, None),
+        // A complete surrogate pair is kept, and a lone surrogate is replaced.
         Some(0xD800..0xDC00) if matches!(unit(6), Some(0xDC00..0xE000)) => (12, None),
         Some(0xD800..0xE000) => (6, Some(REPLACEMENT)),
-        Some(unit) => (6, char::from_u32(unit).filter(|_| LINE_BREAKS.contains(&unit))),
+        Some(unit) if LINE_BREAKS.contains(&unit) => (6, char::from_u32(unit)),
+        Some(_) => (6, None),
     };
+
     let (escape, rest) = json.split_at_checked(length).unwrap_or((json, ""));
-    match letter {
+    match replacement {
         Some(letter) => out.push(letter),
         None => out.push_str(escape),
     }

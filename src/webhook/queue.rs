@@ -1,4 +1,4 @@
-//! The events that are read and not yet acknowledged, and the requests that are cut from them.
+//! The queue of events that have been read but not yet acknowledged, and its division into batches.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,12 +10,12 @@ use crate::node::StuckDelivery;
 
 pub(super) const MESSAGES_MAX: usize = 100;
 
-/// Below the 100 KiB that Express reads by default. A larger message travels alone.
+/// The size limit of a batch, which is below Express's default body limit of 100 KiB. A larger message is sent alone.
 const BYTES_MAX: usize = 96 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// All before the events is acknowledged.
+    /// Everything up to this cursor is acknowledged. The queued events come after it.
     cursor: Cursor,
     events: VecDeque<Event>,
     size_bytes: usize,
@@ -24,15 +24,15 @@ pub(super) struct Queue {
 /// What one request carries: the first events of the queue.
 #[derive(Debug, Default)]
 pub(super) struct Batch<'a> {
-    /// What is missing before the messages.
+    /// The gap that precedes the batch's messages, if any.
     pub(super) gap: Option<&'a Gap>,
     pub(super) messages: Vec<&'a str>,
-    /// How many events it covers.
+    /// The number of queued events that the batch covers, including those that only advance the cursor.
     pub(super) events: usize,
 }
 
 impl Batch<'_> {
-    /// Its messages, and its gap.
+    /// The size of the batch. Each message counts as one *part*, and so does the gap.
     pub(super) fn parts(&self) -> usize {
         self.messages.len() + usize::from(self.gap.is_some())
     }
@@ -44,12 +44,16 @@ impl Batch<'_> {
 }
 
 impl Queue {
-    /// After a restore, `saved` is of a former epoch. It was restored with the messages, so its position still holds as
-    /// `cursor`, and only the receiver has to be told.
+    /// Creates a queue that starts at `cursor`, which is the `saved` position in the current epoch.
+    ///
+    /// The two differ after a restore. The position is still valid, because it was restored together with the messages,
+    /// but the receiver is told of the new epoch with a gap.
     pub(super) fn new(saved: Cursor, cursor: Cursor) -> Self {
-        let gap = (saved != cursor).then(|| Gap::new(saved, next(cursor), Reason::Epoch, Vec::new()));
         let mut queue = Self { cursor, events: VecDeque::new(), size_bytes: 0 };
-        queue.extend(gap.map(|gap| Event { id: cursor, content: Content::Gap(gap) }).into_iter().collect());
+        if saved != cursor {
+            let gap = Gap::new(saved, next(cursor), Reason::Epoch, Vec::new());
+            queue.extend(vec![Event { id: cursor, content: Content::Gap(gap) }]);
+        }
         queue
     }
 
@@ -66,7 +70,7 @@ impl Queue {
         self.events.extend(events);
     }
 
-    /// The time of its first message.
+    /// The creation time of the first queued message.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
         self.events.iter().find_map(|event| match &event.content {
             Content::Message(message) => Some(message.created_at),
@@ -75,7 +79,8 @@ impl Queue {
     }
 
     pub(super) fn batch(&self, parts_max: usize) -> Batch<'_> {
-        let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut bytes = 0;
         for Event { content, .. } in &self.events {
             match content {
                 Content::Message(message) => {
@@ -86,7 +91,10 @@ impl Queue {
                     batch.messages.push(&message.json);
                 }
                 Content::Gap(_) if batch.parts() > 0 => break,
-                Content::Gap(gap) => (batch.gap, bytes) = (Some(gap), gap.json().len()),
+                Content::Gap(gap) => {
+                    batch.gap = Some(gap);
+                    bytes = gap.json().len();
+                }
                 Content::Progress => {}
             }
             batch.events += 1;
@@ -120,6 +128,7 @@ impl Queue {
         let Some(first) = self.events.iter_mut().find(|event| !matches!(event.content, Content::Progress)) else {
             return;
         };
+
         first.content = match &first.content {
             Content::Message(message) => {
                 let topics = vec![message.topic.as_str().to_owned()];
@@ -130,9 +139,12 @@ impl Queue {
         self.size_bytes = size_bytes(&self.events);
     }
 
-    /// Replaces the messages that are lost with a gap for each reason. The gaps go before all messages: a topic loses its oldest.
+    /// Replaces lost messages with one gap per reason. The gaps go before all messages, because a topic loses its
+    /// oldest messages first.
     pub(super) fn remove_lost(&mut self, loss: impl Fn(&Message, Position) -> Option<Reason>) {
-        let (mut lost, mut first_kept, mut last) = (BTreeMap::<Reason, BTreeSet<String>>::new(), None, self.cursor);
+        let mut lost = BTreeMap::<Reason, BTreeSet<String>>::new();
+        let mut first_kept = None;
+        let mut last_lost = self.cursor;
         for Event { id, content } in &mut self.events {
             let Content::Message(message) = &*content else { continue };
             let Some(reason) = loss(message, id.position) else {
@@ -140,13 +152,16 @@ impl Queue {
                 continue;
             };
             lost.entry(reason).or_default().insert(message.topic.as_str().to_owned());
-            (*content, last) = (Content::Progress, *id);
+            *content = Content::Progress;
+            last_lost = *id;
         }
-        // An earlier gap stays first, but none may take the cursor past the new ones.
+
+        // New gaps go after the gaps at the front, and reuse the cursor there, so that acknowledging them skips no
+        // message.
         let at = self.events.iter().take_while(|event| matches!(event.content, Content::Gap(_))).count();
         let id = self.events.range(..at).next_back().map_or(self.cursor, |gap| gap.id);
         for (reason, topics) in lost {
-            let gap = Gap::new(id, first_kept.unwrap_or_else(|| next(last)), reason, topics.into_iter().collect());
+            let gap = Gap::new(id, first_kept.unwrap_or_else(|| next(last_lost)), reason, topics.into_iter().collect());
             let earlier = self.events.range_mut(..at).find_map(|event| match &mut event.content {
                 Content::Gap(earlier) if earlier.reason == reason => Some(earlier),
                 Content::Gap(_) | Content::Message(_) | Content::Progress => None,
@@ -156,7 +171,8 @@ impl Queue {
                 None => self.events.insert(at, Event { id, content: Content::Gap(gap) }),
             }
         }
-        // So that nothing piles up in a long outage. Of the ids, only the last one matters.
+
+        // Drop progress events, which would pile up in a long outage. The last event is kept for its cursor.
         let end = self.events.pop_back();
         self.events.retain(|event| !matches!(event.content, Content::Progress));
         self.events.extend(end);
@@ -204,12 +220,13 @@ mod tests {
         queue
     }
 
-    /// For each batch: the reason of its gap, its messages, and its end.
+    /// Drains the queue. Returns the gap's reason, the number of messages and the end position of each batch.
     fn batches(mut queue: Queue) -> Vec<(Option<Reason>, usize, u64)> {
         let mut found = Vec::new();
         while queue.len() > 0 {
             let Batch { gap, messages, events } = queue.batch(MESSAGES_MAX);
-            let (reason, count) = (gap.map(|gap| gap.reason), messages.len());
+            let reason = gap.map(|gap| gap.reason);
+            let count = messages.len();
             found.push((reason, count, queue.acknowledge(events).position.get()));
         }
         found

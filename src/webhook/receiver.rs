@@ -16,7 +16,7 @@ use crate::text::{Input, Placeholders, SecretUrl};
 /// Standard Webhooks recommends 15 to 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The body of a response means nothing. One up to this size is read, so that its connection can be used again.
+/// Response bodies are ignored, but are read up to this size so that the connection can be reused.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(super) enum PostError {
 }
 
 impl PostError {
-    /// Whether the receiver may have failed on what it was sent.
+    /// Whether the request's content may have caused the failure.
     pub(super) fn may_be_about_the_body(&self) -> bool {
         match self {
             Self::Secret(_) | Self::Redirect(_) => false,
@@ -63,19 +63,22 @@ impl Receiver {
         Self { url, secrets, placeholders, client: None }
     }
 
-    /// Makes one attempt. It reads the secrets anew, so that they can be replaced.
+    /// Signs and sends one request. The secrets are read each time, so that they can be rotated without a restart.
     pub(super) async fn post(&mut self, body: &Bytes) -> Result<StatusCode, PostError> {
         let input = self.secrets.clone();
         let placeholders = self.placeholders;
         let secrets =
             task::spawn_blocking(move || Secrets::read(&input, placeholders)).await.expect("reading never panics")?;
-        let (id, timestamp) = (signature::id(body), Timestamp::now().as_millis() / 1_000);
+
+        let id = signature::id(body);
+        let timestamp = Timestamp::now().as_millis() / 1_000;
         let request = self.client()?.post(self.url.expose().clone()).header(CONTENT_TYPE, "application/json");
         let request = request
             .header("webhook-signature", secrets.sign(&id, timestamp, body))
             .header("webhook-id", id)
             .header("webhook-timestamp", timestamp);
         let response = request.body(body.clone()).send().await.map_err(RequestError::from)?;
+
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER).and_then(parse_retry_after).unwrap_or_default();
         let _ = proxy::body(response, RESPONSE_BYTES_MAX).await;
@@ -90,13 +93,15 @@ impl Receiver {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
+
         let builder = proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none()).timeout(TIMEOUT);
         let client = builder.user_agent(concat!("repl/", env!("CARGO_PKG_VERSION"))).build()?;
         Ok(self.client.insert(client).clone())
     }
 }
 
-/// Seconds, or a date (RFC 9110, 10.2.3). Some servers send a fraction.
+/// Parses `Retry-After`, which is a number of seconds or a date (RFC 9110, 10.2.3). Some servers send fractional
+/// seconds.
 fn parse_retry_after(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?.trim();
     match text.parse() {

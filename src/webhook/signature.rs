@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::text::{self, Debris, Input, Placeholders, PublicText};
 
-/// The least that the standard allows.
+/// The minimum length of a secret according to Standard Webhooks.
 const SECRET_BYTES_MIN: usize = 24;
 
 /// The secrets of a file, one on each line. With two, the receiver can switch from one to the other at any time.
@@ -37,6 +37,7 @@ impl Secrets {
         if let Some(source) = text.lines().find_map(|line| PublicText::refused(line.as_bytes(), placeholders)) {
             return Err(SecretError::Public { input: input.clone(), source });
         }
+
         Self::parse(&text).ok_or_else(|| match text.lines().map(text::unquoted).find_map(Debris::find) {
             Some(debris) => SecretError::Pasted { input: input.clone(), debris },
             None => SecretError::Invalid { input: input.clone() },
@@ -50,7 +51,7 @@ impl Secrets {
             secret.filter(|secret| secret.len() >= SECRET_BYTES_MIN)
         };
         let secrets: Vec<_> = text.split_whitespace().map(decode).collect::<Option<_>>()?;
-        (!secrets.is_empty()).then_some(Self(secrets))
+        if secrets.is_empty() { None } else { Some(Self(secrets)) }
     }
 
     /// The value of `webhook-signature`. `timestamp` is in seconds since 1970.
@@ -70,7 +71,7 @@ impl fmt::Debug for Secrets {
     }
 }
 
-/// The value of `webhook-id`. Receivers may drop a request whose id they know, so only equal bodies have equal ids.
+/// The value of `webhook-id`. It is a hash of the body, because receivers may drop a request whose id they have seen.
 pub(super) fn id(body: &[u8]) -> String {
     format!("msg_{}", URL_SAFE_NO_PAD.encode(Sha256::digest(body)))
 }
