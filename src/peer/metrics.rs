@@ -20,7 +20,7 @@ struct ReasonLabels {
 pub(super) enum Rejection {
     /// The handshake failed.
     Refused,
-    /// Its unauthenticated connection was closed to make room for another.
+    /// The connection was closed before it was authenticated, to make room for another.
     Evicted,
     /// There were too many connections.
     Full,

@@ -55,44 +55,50 @@ struct Service {
 /// Serves peers until the endpoint's `stop` is cancelled.
 pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metrics: Metrics) {
     let service = Service { consensus: node.consensus().clone(), node, forwarders: Arc::default() };
-    let (unauthenticated, permits) =
-        (Arc::new(UnauthenticatedPeers::default()), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    let unauthenticated = Arc::new(UnauthenticatedPeers::default());
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let refusals = RefusalLog::default();
+
     loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, address)) => {
-                    let (service, endpoint, refusals) = (service.clone(), endpoint.clone(), refusals.clone());
-                    let (pending, permits, metrics) = (unauthenticated.add(), Arc::clone(&permits), metrics.clone());
-                    let tasks = endpoint.tasks.clone();
-                    tasks.spawn(async move {
-                        let member_address = |id| service.consensus.member_address(id);
-                        match pending.authenticate(Connection::accept(&endpoint, stream, member_address)).await {
-                            Some(Ok(connection)) => match permits.try_acquire_owned() {
-                                Ok(_permit) => service.serve(connection, &endpoint).await,
-                                Err(_) => {
-                                    metrics.rejected(Rejection::Full);
-                                    warn!(peer = %address, "too many peer connections");
-                                }
-                            },
-                            Some(Err(error)) => {
-                                metrics.rejected(Rejection::Refused);
-                                refusals.warn(address, &error);
-                            }
-                            None => {
-                                metrics.rejected(Rejection::Evicted);
-                                debug!(peer = %address, "closed an unauthenticated peer connection to make room");
-                            }
-                        }
-                    });
-                }
-                Err(error) => {
-                    warn!(error = &error as &dyn std::error::Error, "can't accept peers");
-                    sleep(ACCEPT_RETRY_AFTER).await;
-                }
-            },
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
             () = endpoint.stop.cancelled() => return,
-        }
+        };
+        let (stream, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(error = &error as &dyn std::error::Error, "can't accept peers");
+                sleep(ACCEPT_RETRY_AFTER).await;
+                continue;
+            }
+        };
+
+        let pending = unauthenticated.add();
+        let service = service.clone();
+        let local = endpoint.clone();
+        let refusals = refusals.clone();
+        let permits = Arc::clone(&permits);
+        let metrics = metrics.clone();
+        endpoint.tasks.spawn(async move {
+            let member_address = |id| service.consensus.member_address(id);
+            match pending.authenticate(Connection::accept(&local, stream, member_address)).await {
+                Some(Ok(connection)) => match permits.try_acquire_owned() {
+                    Ok(_permit) => service.serve(connection, &local).await,
+                    Err(_) => {
+                        metrics.rejected(Rejection::Full);
+                        warn!(peer = %address, "too many peer connections");
+                    }
+                },
+                Some(Err(error)) => {
+                    metrics.rejected(Rejection::Refused);
+                    refusals.warn(address, &error);
+                }
+                None => {
+                    metrics.rejected(Rejection::Evicted);
+                    debug!(peer = %address, "closed an unauthenticated peer connection to make room");
+                }
+            }
+        });
     }
 }
 
@@ -115,40 +121,48 @@ impl Service {
                 }
                 continue;
             }
+
             if !is_authorized(&connection, &request) {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
-            // If the disk hangs, so do heartbeats. They must leave permits for the requests that diagnose it.
+            // Raft heartbeats block while the disk hangs. They must leave half of the permits for the requests that
+            // diagnose the problem.
             if request.kind == Append::KIND && workers.available_permits() <= REQUESTS_MAX / 2 {
                 continue;
             }
+
             let worker = workers.clone().acquire_owned().await.expect("the semaphore is never closed");
             let service = self.clone();
             endpoint.tasks.spawn(async move {
                 let _worker = worker;
                 let Request { kind, payload, deadline, replier } = request;
                 if let Some(response) = service.handle_request(channel, kind, &payload, deadline).await {
-                    // If it is too large, the caller learns that there is no response.
+                    // If the response is too large, the caller is told that there will be none.
                     let _ = replier.respond(response);
                 }
             });
         }
     }
 
-    /// `None` if there is no such request on this channel, or it can't be decoded.
+    /// Returns the encoded response. There is none if, for example, the request is not allowed on this channel or can't
+    /// be decoded.
     async fn handle_request(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
         // A caller that isn't a member may only ask to become one, and these requests come on no other channel.
-        if (channel == Channel::Join) != matches!(kind, Join::KIND | JoinEphemeral::KIND | Discover::KIND) {
+        let is_join_request = matches!(kind, Join::KIND | JoinEphemeral::KIND | Discover::KIND);
+        if (channel == Channel::Join) != is_join_request {
             return None;
         }
-        // The two tables share no type code, so consensus has no answer to a request of the node that is damaged.
+
+        // Node calls and consensus calls have distinct type codes, so consensus ignores a node call that failed to
+        // decode.
         let Some(call) = NodeCall::decode(kind, payload) else {
             return self.consensus.handle_request(kind, payload).await;
         };
         if !self.node.wait_briefly_for_snapshot_load().await {
             return None;
         }
+
         let Self { node, consensus, .. } = self;
         Some(match call {
             NodeCall::Join(Join { .. }, respond) => respond(&consensus.join().await),
@@ -194,17 +208,21 @@ impl Service {
         })
     }
 
-    /// A node reports its addresses. If it is no longer a member, or too old to become one, `Expelled` tells it to stop.
+    /// Handles a node's announcement of its addresses. If the node is no longer a member, or its release is too old to
+    /// join, `Expelled` tells it to stop.
     async fn announce(&self, announce: Announce, deadline: Instant) -> AnnounceReply {
-        let (node, url) = (announce.node, announce.member.client.clone());
+        let node = announce.node;
+        let url = announce.member.client.clone();
         if let Err(too_old) = self.node.check_announced_node_format(&announce).await {
             return AnnounceReply::Expelled(too_old);
         }
+
         let is_ephemeral = announce.member.kind == NodeKind::Ephemeral;
-        // It may have got its id with other settings.
+        // The node may not have been ephemeral when it got its id, so the cluster may not allow ephemeral nodes yet.
         if is_ephemeral && self.consensus.is_leader() && self.node.allow_ephemeral_nodes(deadline).await.is_err() {
             return AnnounceReply::NotLeader { leader: None };
         }
+
         let reply = self.consensus.announce(announce).await;
         if !is_ephemeral && matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
             self.node.health_history().record_removed(node, &url);
@@ -216,6 +234,7 @@ impl Service {
         let commands: Result<Vec<_>, _> = request.commands.into_iter().map(EncodedCommand::parse).collect();
         // Commands of an unknown version must not get into the log. The sender retries, perhaps with another leader.
         let commands = commands.map_err(|_| ProposeError::NotLeader)?;
+
         let proposed =
             timeout_at(deadline, self.node.writer().commit_forwarded(commands, request.term, request.traces)).await;
         proposed.unwrap_or(Err(ProposeError::Unknown))

@@ -37,7 +37,8 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
             }
         };
 
-        // An empty node refuses the members of a cluster, which tells them that it has lost its data. A member lets them wait.
+        // A node without data refuses calls from a cluster's members, which tells them that it has lost its data. A
+        // node that is itself a member lets them wait until it runs.
         let callers = if bootstrap.is_member() { Callers::Joining } else { Callers::All };
         let pending = unauthenticated.add();
         let bootstrap = bootstrap.clone();

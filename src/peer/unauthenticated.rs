@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 /// Maximum concurrent handshakes. A node needs a few milliseconds to authenticate.
 const UNAUTHENTICATED_MAX: usize = 64;
 
-/// The unauthenticated connections, the oldest first. When there are too many, the oldest is closed: so connections that
-/// never authenticate evict one another, and hardly ever a node's.
+/// The unauthenticated connections, oldest first. When there are too many, the oldest is closed. Real nodes
+/// authenticate quickly, so this almost only affects connections that never authenticate.
 #[derive(Debug, Default)]
 pub(super) struct UnauthenticatedPeers(Mutex<VecDeque<CancellationToken>>);
 
@@ -43,7 +43,7 @@ impl UnauthenticatedPeer {
 
 impl Drop for UnauthenticatedPeer {
     fn drop(&mut self) {
-        // An evicted one is already removed.
+        // An evicted connection has already been removed from the queue.
         if !self.evicted.is_cancelled() {
             let mut queue = self.peers.0.lock().unwrap_or_else(PoisonError::into_inner);
             self.evicted.cancel();
@@ -62,14 +62,18 @@ mod tests {
     async fn the_newest_connection_evicts_the_oldest() {
         let peers = Arc::new(UnauthenticatedPeers::default());
         let mut queue: VecDeque<_> = (0..UNAUTHENTICATED_MAX).map(|_| peers.add()).collect();
-        let (oldest, second) = (queue.pop_front().expect("one"), queue.pop_front().expect("one"));
+        let oldest = queue.pop_front().expect("one");
+        let second = queue.pop_front().expect("one");
         assert_eq!(second.authenticate(ready(2)).await, Some(2));
+
         queue.push_back(peers.add());
         assert!(!oldest.evicted.is_cancelled(), "the second one had left");
+
         queue.push_back(peers.add());
         assert_eq!(oldest.authenticate(pending::<()>()).await, None);
         assert_eq!(peers.0.lock().expect("no panic").len(), UNAUTHENTICATED_MAX);
         assert!(queue.iter().all(|other| !other.evicted.is_cancelled()), "nobody else left");
+
         drop(queue);
         assert!(peers.0.lock().expect("no panic").is_empty());
     }
