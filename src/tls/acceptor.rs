@@ -50,7 +50,7 @@ impl Acceptor {
         Self::read(Input::file(certificate), Input::file(key))
     }
 
-    /// As [`Self::new`], also from variables.
+    /// Like [`Self::new`], but the inputs may also be environment variables.
     pub(crate) fn read(certificate: Input, key: Input) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(Reloadable::new([certificate, key], Box::new(server))?)))
     }
@@ -101,8 +101,10 @@ fn server([certificate, key]: &[Pem; 2]) -> Result<Server, TlsError> {
         .with_safe_default_protocol_versions()
         .and_then(|config| config.with_no_client_auth().with_single_cert(chain, private));
     let mut config = config.map_err(|error| to_tls_error(error, certificate, key))?;
+
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
-    // Without tickets, only the last 256 sessions could be resumed. Their keys are random, and change every six hours.
+    // Without session tickets, only the last 256 sessions could be resumed. The ticket keys are random, and rotate
+    // every six hours.
     config.ticketer = Ticketer::new().map_err(|error| to_tls_error(error, certificate, key))?;
     Ok(Server { config: Arc::new(config), expires })
 }

@@ -1,7 +1,7 @@
 //! The certificate authorities in a file, and whether a server's certificate is from one of them.
 //!
-//! `webpki` decides, except for two kinds of certificates that PostgreSQL's manual makes and the web forbids: those of X.509
-//! version 1, and those that are marked as a CA.
+//! `webpki` verifies most certificates. It rejects two kinds of server certificate that the instructions in
+//! PostgreSQL's manual produce: X.509 version 1, and certificates marked as a CA. This module verifies those itself.
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
@@ -20,21 +20,22 @@ use crate::text::Input;
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// As in `webpki`.
+/// The maximum number of intermediate certificates in a chain, which is the same as in `webpki`.
 const INTERMEDIATES_MAX: u8 = 6;
 
-/// The extensions that may be critical.
+/// The extensions that this module understands. A certificate with any other critical extension is rejected.
 const UNDERSTOOD: [ObjectIdentifier; 4] =
     [BasicConstraints::OID, ExtendedKeyUsage::OID, KeyUsage::OID, SubjectAltName::OID];
 
 #[derive(Debug)]
 pub(super) struct Authorities {
-    /// Each with its parsed form, unless only `webpki` can read it.
+    /// The certificates in the file, each with its parsed form. That is `None` if only `webpki` can parse the
+    /// certificate.
     all: Vec<(CertificateDer<'static>, Option<Parsed>)>,
 }
 
 impl Authorities {
-    /// Does blocking I/O.
+    /// Reads the CA certificates from a PEM file. Does blocking I/O.
     pub(super) fn read(file: &Input) -> Result<Self, TlsError> {
         let mut all = Vec::new();
         for der in Pem::read(file)?.certificates()? {
@@ -49,32 +50,35 @@ impl Authorities {
     /// Verifies the chain of a server's certificate, but not its names.
     pub(super) fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         algorithms: &[Algorithm],
     ) -> Result<(), rustls::Error> {
-        let parsed = Parsed::new(own);
-        // A self-signed one that is itself in the file needn't be a CA.
+        let parsed = Parsed::new(leaf);
+        // A self-signed server certificate that is itself in the file is trusted even if it isn't a CA.
         if let Some(parsed) = &parsed
             && parsed.is_issued_by(parsed)
-            && self.all.iter().any(|(der, _)| der == own)
+            && self.all.iter().any(|(der, _)| der == leaf)
         {
             return Ok(parsed.check(now)?);
         }
+
         let verify_with = |is_usable: &dyn Fn(&Parsed) -> bool| match &parsed {
-            Some(own) if own.is_version_1() || own.is_authority() => {
+            Some(leaf) if leaf.is_version_1() || leaf.is_authority() => {
                 let roots = self.all.iter().filter_map(|(_, root)| root.as_ref().filter(|root| is_usable(root)));
-                Ok(follow(own, intermediates, &roots.collect::<Vec<_>>(), now, algorithms)?)
+                Ok(verify_chain(leaf, intermediates, &roots.collect::<Vec<_>>(), now, algorithms)?)
             }
             _ => {
                 let usable = self.all.iter().filter(|(_, root)| root.as_ref().is_none_or(is_usable));
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(usable.map(|(der, _)| der.clone()));
-                let own = ParsedCertificate::try_from(own)?;
-                verify_server_cert_signed_by_trust_anchor(&own, &roots, intermediates, now, algorithms)
+                let leaf = ParsedCertificate::try_from(leaf)?;
+                verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, now, algorithms)
             }
         };
+
+        // On failure, try again with out-of-date roots included, only to report the more helpful error.
         verify_with(&|root| root.may_sign() && root.check_validity(now).is_ok()).map_err(|error| {
             let is_root_out_of_date = verify_with(&Parsed::may_sign).is_ok();
             if is_root_out_of_date { CertificateError::Expired.into() } else { error }
@@ -88,28 +92,32 @@ impl Authorities {
     }
 }
 
-/// Follows the issuers of `own` to one of `roots`. A CA with name constraints is not followed.
-fn follow(
-    own: &Parsed,
+/// Verifies the chain from `leaf` to one of `roots` without `webpki`. CAs with name constraints are not accepted as
+/// issuers.
+fn verify_chain(
+    leaf: &Parsed,
     intermediates: &[CertificateDer<'_>],
     roots: &[&Parsed],
     now: UnixTime,
     algorithms: &[Algorithm],
 ) -> Result<(), CertificateError> {
-    own.check(now)?;
+    leaf.check(now)?;
+
     let intermediates: Vec<_> = intermediates.iter().filter_map(|der| Parsed::new(der)).collect();
-    let mut last = own;
-    for below in 0..=INTERMEDIATES_MAX {
+    let mut last = leaf;
+    for intermediates_below in 0..=INTERMEDIATES_MAX {
         let is_issuer = |issuer: &Parsed| {
+            let path_len_max = issuer.constraints().and_then(|basic| basic.path_len_constraint);
             last.is_issued_by(issuer)
                 && issuer.may_sign()
-                && !issuer.has(NameConstraints::OID)
-                && issuer.constraints().and_then(|basic| basic.path_len_constraint).is_none_or(|max| below <= max)
+                && !issuer.has_extension(NameConstraints::OID)
+                && path_len_max.is_none_or(|max| intermediates_below <= max)
                 && last.is_signed_by(issuer, algorithms)
         };
         if roots.iter().any(|root| is_issuer(root)) {
             return Ok(());
         }
+
         let next = intermediates.iter().find(|issuer| issuer.is_authority() && is_issuer(issuer));
         last = next.ok_or(CertificateError::UnknownIssuer)?;
         last.check(now)?;
@@ -120,7 +128,7 @@ fn follow(
 #[derive(Debug)]
 struct Parsed {
     certificate: Certificate,
-    /// The bytes that its signature is of.
+    /// The bytes that the certificate's signature covers.
     signed: Vec<u8>,
 }
 
@@ -130,9 +138,11 @@ impl Parsed {
         Some(Self { certificate: Certificate::from_der(der).ok()?, signed })
     }
 
-    /// Whether it can be in the chain of a server now.
+    /// Checks that the certificate may be part of a server's chain: its validity period, critical extensions and
+    /// purpose.
     fn check(&self, now: UnixTime) -> Result<(), CertificateError> {
         self.check_validity(now)?;
+
         let content = self.certificate.tbs_certificate();
         if content.extensions().into_iter().flatten().any(|one| one.critical && !UNDERSTOOD.contains(&one.extn_id)) {
             return Err(CertificateError::UnhandledCriticalExtension);
@@ -162,14 +172,15 @@ impl Parsed {
         self.constraints().is_some_and(|basic| basic.ca)
     }
 
-    /// Whether it may sign certificates. A self-signed one may without any extension.
+    /// Whether this certificate may sign others. A self-signed certificate needs no extensions for that.
     fn may_sign(&self) -> bool {
+        let is_implicit_root = self.is_issued_by(self) && !self.has_extension(BasicConstraints::OID);
         let usage = self.certificate.tbs_certificate().get_extension::<KeyUsage>();
-        (self.is_authority() || self.is_issued_by(self) && !self.has(BasicConstraints::OID))
-            && usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.key_cert_sign()))
+        let usage_allows_signing = usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.key_cert_sign()));
+        (self.is_authority() || is_implicit_root) && usage_allows_signing
     }
 
-    /// Compares only the names.
+    /// Whether this certificate names `issuer` as its issuer. The signature is not checked.
     fn is_issued_by(&self, issuer: &Self) -> bool {
         self.certificate.tbs_certificate().issuer() == issuer.certificate.tbs_certificate().subject()
     }
@@ -180,6 +191,7 @@ impl Parsed {
         let (Ok(key), Ok(id), Some(signature)) = (key, id, self.certificate.signature().as_bytes()) else {
             return false;
         };
+
         let is_named = |one: &&Algorithm| AnyRef::from_der(&id).is_ok_and(|id| id.value() == &*one.signature_alg_id());
         is_signed(&key.into(), algorithms.iter().filter(is_named), &self.signed, signature)
     }
@@ -188,7 +200,7 @@ impl Parsed {
         Some(self.certificate.tbs_certificate().get_extension().ok()??.1)
     }
 
-    fn has(&self, extension: ObjectIdentifier) -> bool {
+    fn has_extension(&self, extension: ObjectIdentifier) -> bool {
         self.certificate.tbs_certificate().extensions().into_iter().flatten().any(|one| one.extn_id == extension)
     }
 }
@@ -198,7 +210,7 @@ pub(super) fn public_key(der: &CertificateDer<'_>) -> Result<SubjectPublicKeyInf
     if let Ok(certificate) = EndEntityCert::try_from(der) {
         return Ok(certificate.subject_public_key_info());
     }
-    let key = Certificate::from_der(der).and_then(|own| own.tbs_certificate().subject_public_key_info().to_der());
+    let key = Certificate::from_der(der).and_then(|parsed| parsed.tbs_certificate().subject_public_key_info().to_der());
     key.map(Into::into).map_err(|_| CertificateError::BadEncoding)
 }
 

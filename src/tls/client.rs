@@ -19,9 +19,9 @@ use crate::text::Input;
 /// Which certificates a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// Those for the host from a CA of the system, by the rules of the web.
+    /// Certificates for the host from a CA that the system trusts, verified by the Web PKI's rules.
     System,
-    /// Those from a CA in this file, by the rules of libpq.
+    /// Certificates from a CA in this file, verified by libpq's rules.
     File {
         file: Input,
         checks_name: bool,
@@ -32,7 +32,7 @@ pub(crate) enum Trust {
 /// The TLS settings of a client.
 pub(crate) struct ClientTls {
     config: ClientConfig,
-    /// `None` if `config` has the verifier.
+    /// What the custom [`Verifier`] checks. `None` if the standard verifier in `config` is used.
     check: Option<Check>,
 }
 
@@ -44,7 +44,7 @@ enum Check {
 }
 
 impl ClientTls {
-    /// `identity`: the files of the client's own certificate and key. Does blocking I/O.
+    /// Loads the certificates. `identity` names the files of the client's own certificate and key. Does blocking I/O.
     ///
     /// # Errors
     /// A file can't be used.
@@ -52,7 +52,7 @@ impl ClientTls {
         let mut roots = RootCertStore::empty();
         let check = match trust {
             Trust::System => {
-                // If there are none, every handshake fails with an unknown issuer.
+                // If the system has no root certificates, every handshake fails with an unknown issuer.
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
                 None
             }
@@ -60,6 +60,7 @@ impl ClientTls {
             Trust::File { file, checks_name: false } => Some(Check::Chain(Authorities::read(&file)?.into())),
             Trust::Any => Some(Check::Nothing),
         };
+
         let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let config = config.expect("the provider has the default versions").with_root_certificates(roots);
         let config = match identity {
@@ -80,8 +81,9 @@ impl ClientTls {
         config
     }
 
-    /// Whether the handshake must name the address instead. A common name may be any text, such as Cloud SQL's
-    /// `project:instance`, so the verifier for a file has the host from [`Self::config`].
+    /// Whether the handshake must use the IP address as its server name, because `host` is not a valid one. A
+    /// certificate's common name may be any text, such as Cloud SQL's `project:instance`. Any name check still uses the
+    /// host that was passed to [`Self::config`].
     pub(crate) fn needs_other_name(&self, host: &str) -> bool {
         self.check.is_some() && ServerName::try_from(host).is_err()
     }
@@ -96,7 +98,7 @@ pub(crate) enum CertificateFault {
 }
 
 impl CertificateFault {
-    /// Finds the cause of an error. `None` for other causes.
+    /// Searches an error's sources for a certificate error. Returns `None` if there is none.
     pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         if let Some(rustls::Error::InvalidCertificate(invalid)) = error.downcast_ref() {
             return Some(match invalid {
@@ -108,8 +110,9 @@ impl CertificateFault {
                 _ => Self::Chain,
             });
         }
+
         match error.downcast_ref::<io::Error>() {
-            // Its inner error is not among its sources.
+            // `io::Error::source` skips the wrapped error itself.
             Some(error) => Self::of(error.get_ref()?),
             None => Self::of(error.source()?),
         }
@@ -123,12 +126,12 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The signatures of the handshake are always verified, which channel binding relies on. That takes only the key, since
-/// `rustls` can't read a certificate of version 1.
+/// The handshake's signatures are always verified, because channel binding relies on them. They are verified with the
+/// bare public key, since `rustls` can't parse an X.509 version 1 certificate.
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
@@ -136,10 +139,10 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         match &self.check {
             Check::Nothing => {}
-            Check::Chain(authorities) => authorities.verify(own, intermediates, now, self.algorithms.all)?,
+            Check::Chain(authorities) => authorities.verify(leaf, intermediates, now, self.algorithms.all)?,
             Check::ChainAndName(authorities) => {
-                authorities.verify(own, intermediates, now, self.algorithms.all)?;
-                names::verify(own, &self.host, authorities.may_constrain_names(intermediates))?;
+                authorities.verify(leaf, intermediates, now, self.algorithms.all)?;
+                names::verify(leaf, &self.host, authorities.may_constrain_names(intermediates))?;
             }
         }
         Ok(ServerCertVerified::assertion())
@@ -174,13 +177,15 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Compares the keys itself, since the certificate may be of version 1.
+/// Loads the client's certificate and key. It checks that they match, which `rustls` can't do for X.509 version 1.
 fn own_certificate(certificate: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let (certificate, key) = (Pem::read(&Input::file(certificate))?, Pem::read(&Input::file(key))?);
+    let certificate = Pem::read(&Input::file(certificate))?;
+    let key = Pem::read(&Input::file(key))?;
     let Identity { chain, key: private, .. } = Identity::read(&certificate, &key)?;
+
     let private = provider().key_provider.load_private_key(private);
     let private = private.map_err(|error| to_tls_error(error, &certificate, &key))?;
-    if private.public_key() != chain.first().and_then(|own| public_key(own).ok()) {
+    if private.public_key() != chain.first().and_then(|leaf| public_key(leaf).ok()) {
         return Err(TlsError::Mismatch { certificate: certificate.path, key: key.path });
     }
     Ok(Arc::new(CertifiedKey::new(chain, private).into()))

@@ -52,7 +52,7 @@ pub enum TlsFault {
 }
 
 impl TlsFault {
-    /// Finds the cause of an error. `None` for other causes.
+    /// Searches an error's sources for one of these faults. Returns `None` if there is none.
     #[must_use]
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         match error.downcast_ref() {
@@ -60,8 +60,9 @@ impl TlsFault {
             Some(rustls::Error::InvalidCertificate(invalid)) => return Some(Self::from_certificate_error(invalid)),
             _ => {}
         }
+
         let cause = match error.downcast_ref::<io::Error>() {
-            // Its inner error is not among its sources.
+            // `io::Error::source` skips the wrapped error itself.
             Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
             None => error.source(),
         };

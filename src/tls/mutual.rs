@@ -57,7 +57,7 @@ impl MutualTls {
         Self::read(Input::file(certificate), Input::file(key), Input::file(authority), host)
     }
 
-    /// As [`Self::new`], also from variables.
+    /// Like [`Self::new`], but the inputs may also be environment variables.
     pub(crate) fn read(certificate: Input, key: Input, ca: Input, host: String) -> Result<Self, TlsError> {
         let make = move |files: &[Pem; 3]| configs(files, &host);
         Ok(Self(Arc::new(Reloadable::new([certificate, key, ca], Box::new(make))?)))
@@ -114,7 +114,7 @@ impl fmt::Debug for PeerCertificate {
     }
 }
 
-/// Whether a connection failed because of TLS, and not of the socket.
+/// Whether a connection failed with a TLS error rather than a socket error.
 #[must_use]
 pub fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|source| source.is::<rustls::Error>())
@@ -136,6 +136,7 @@ pub(crate) fn is_certificate_error(error: &io::Error) -> bool {
 fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
     let [certificate, key, ca] = files;
     let Identity { chain, key: private, expires } = Identity::read(certificate, key)?;
+
     let mut roots = RootCertStore::empty();
     for root in ca.certificates()? {
         roots.add(root).map_err(|source| TlsError::Unusable { path: ca.path.clone(), source })?;

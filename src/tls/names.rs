@@ -11,33 +11,42 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-/// `is_constrained`: a CA may be limited to certain names. Then only those count that `webpki` has compared with the limits.
+/// Checks that a certificate is valid for `host`. `is_constrained` says that a CA may have name constraints. In that
+/// case libpq's looser rules don't apply, since they accept names that `webpki` hasn't checked against the constraints.
 pub(super) fn verify(der: &CertificateDer<'_>, host: &str, is_constrained: bool) -> Result<(), CertificateError> {
-    let is_for_web = match (ParsedCertificate::try_from(der), ServerName::try_from(host)) {
+    let matches_by_web_rules = match (ParsedCertificate::try_from(der), ServerName::try_from(host)) {
         (Ok(certificate), Ok(name)) => verify_server_name(&certificate, &name).is_ok(),
         _ => false,
     };
-    if is_for_web || !is_constrained && is_for(der, host) == Some(true) {
+    if matches_by_web_rules || (!is_constrained && matches_by_libpq_rules(der, host) == Some(true)) {
         Ok(())
     } else {
         Err(CertificateError::NotValidForName)
     }
 }
 
-/// The common name counts unless there is an alternative name of the host's kind: an IP address, or a DNS name.
-fn is_for(der: &[u8], host: &str) -> Option<bool> {
+/// Compares `host` with the certificate's alternative names. Falls back to the common name if no alternative name is of
+/// the same kind as `host` (IP address or DNS name). Returns `None` if the names can't be read.
+fn matches_by_libpq_rules(der: &[u8], host: &str) -> Option<bool> {
     let certificate = Certificate::from_der(der).ok()?;
     let content = certificate.tbs_certificate();
     let address = host.parse().ok().map(|address| match address {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     });
+
     let is_host = |name: &str| {
-        let domains = name.strip_prefix("*.").zip(host.split_once('.')).filter(|_| address.is_none());
-        name.eq_ignore_ascii_case(host)
-            || domains.is_some_and(|(domain, (_, own))| !domain.is_empty() && domain.eq_ignore_ascii_case(own))
+        if name.eq_ignore_ascii_case(host) {
+            return true;
+        }
+
+        // A wildcard stands for the first label of a DNS name, and never matches an IP address.
+        let Some(domain) = name.strip_prefix("*.") else { return false };
+        let Some((_, host_domain)) = host.split_once('.') else { return false };
+        address.is_none() && !domain.is_empty() && domain.eq_ignore_ascii_case(host_domain)
     };
-    let mut has_own_kind = false;
+
+    let mut has_name_of_same_kind = false;
     for name in content.get_extension::<SubjectAltName>().ok()?.into_iter().flat_map(|(_, names)| names.0) {
         let (is_match, is_address) = match name {
             GeneralName::DnsName(name) => (is_host(name.as_str()), false),
@@ -47,7 +56,8 @@ fn is_for(der: &[u8], host: &str) -> Option<bool> {
         if is_match {
             return Some(true);
         }
-        has_own_kind |= is_address == address.is_some();
+        has_name_of_same_kind |= is_address == address.is_some();
     }
-    Some(!has_own_kind && is_host(&content.subject().common_name().ok()??.value()))
+
+    Some(!has_name_of_same_kind && is_host(&content.subject().common_name().ok()??.value()))
 }

@@ -14,7 +14,7 @@ use crate::text::{Input, unindented};
 
 /// The content of a PEM file.
 pub(super) struct Pem {
-    /// For messages.
+    /// The name of the input, for error messages.
     pub(super) path: PathBuf,
     pub(super) text: Vec<u8>,
 }
@@ -30,7 +30,7 @@ impl Pem {
         }
     }
 
-    /// All certificates. At least one.
+    /// Parses all certificates in the file. Fails if there are none.
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.text).collect();
         let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
@@ -57,7 +57,9 @@ impl Identity {
     pub(super) fn read(certificate: &Pem, key: &Pem) -> Result<Self, TlsError> {
         let chain = certificate.certificates()?;
         let [from, expires] = chain.first().and_then(validity).ok_or_else(|| certificate.no_certificate())?;
-        let (path, now) = (certificate.path.clone(), Timestamp::now());
+
+        let path = certificate.path.clone();
+        let now = Timestamp::now();
         if expires < now {
             return Err(TlsError::Expired { path, at: expires });
         }

@@ -40,9 +40,11 @@ impl<T, const N: usize> Reloadable<T, N> {
         let files = read(&self.inputs);
         let found = files.as_ref().ok().map(digest);
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *seen, found) == found {
+        if *seen == found {
             return;
         }
+        *seen = found;
+
         let certificate = self.inputs.first().map(ToString::to_string).unwrap_or_default();
         match files.and_then(|files| (self.build)(&files)) {
             Ok(value) => {

@@ -1,7 +1,7 @@
 //! A client's TLS connection, which holds no buffer while it is idle.
 //!
-//! `tokio-rustls` keeps 4 KiB for reading, more than an idle stream needs otherwise. So this drives rustls's unbuffered
-//! interface: it only moves bytes between that and the socket.
+//! `tokio-rustls` keeps a 4 KiB read buffer per connection, which is more than everything else that an idle stream
+//! needs. This module therefore uses rustls's unbuffered API, and only moves bytes between rustls and the socket.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,16 +21,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// One read takes a whole record of the largest size (RFC 8446, section 5.2).
 const READ_BYTES: usize = 17 * 1024;
 
-/// How much may wait for the rest of its record or handshake message. As in rustls's buffered interface.
+/// The limit on buffered bytes of an incomplete record or handshake message. It matches rustls's buffered API.
 const INCOMPLETE_BYTES_MAX: usize = 64 * 1024;
 
-/// How much one write encrypts, and so how much may wait for the socket.
+/// The maximum plaintext per write, which also bounds the encrypted data that waits for the socket.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// Usually enough for the headers and tags of the records of one write.
 const OVERHEAD_BYTES: usize = 128;
 
-// The buffers of the write that is under way. Allocating them for each would make a delivery cost a twentieth more.
+// Scratch buffers for the current write. Allocating them for each write would make a delivery 5% more expensive.
 thread_local! {
     static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     static ENCRYPTED: RefCell<BytesMut> = RefCell::new(BytesMut::new());
@@ -43,7 +43,7 @@ pub(crate) struct TlsSocket<I> {
     session: Box<Session>,
 }
 
-/// Each buffer is freed when it is empty.
+/// The TLS state and the buffers of a connection. Each buffer is freed when it becomes empty.
 struct Session {
     connection: UnbufferedServerConnection,
     /// Received, and not yet a whole record or handshake message.
@@ -54,7 +54,7 @@ struct Session {
     outgoing: BytesMut,
     is_closed_by_client: bool,
     is_closed: bool,
-    /// rustls must not be called after it.
+    /// The fatal error, if one has occurred. After it, rustls may only be called to encode the alert.
     failure: Option<Box<rustls::Error>>,
 }
 
@@ -125,8 +125,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Handshake<I> {
     }
 }
 
-/// Whether these bytes are only the beginning of a handshake record (RFC 8446, section 5.1). A ClientHello with a post-quantum
-/// key share spans two packets, and shouldn't have to be admitted twice.
+/// Whether these bytes are only the beginning of a handshake record (RFC 8446, section 5.1). A ClientHello with a
+/// post-quantum key share spans two packets, and shouldn't have to pass admission control once for each.
 fn is_partial_handshake_record(bytes: &[u8]) -> bool {
     const HANDSHAKE: u8 = 22;
     match bytes {
@@ -194,9 +194,12 @@ impl Session {
         let invalid = |error: &rustls::Error| io::Error::new(io::ErrorKind::InvalidData, error.clone());
         loop {
             // After a failure, only its alert is left to encode.
-            if let Some(error) = self.failure.as_ref().filter(|_| !self.connection.wants_write()) {
+            if let Some(error) = &self.failure
+                && !self.connection.wants_write()
+            {
                 return Err(invalid(error));
             }
+
             let UnbufferedStatus { mut discard, state } = self.connection.process_tls_records(&mut self.incoming);
             let mut outcome = None;
             match state {
@@ -213,7 +216,8 @@ impl Session {
                         encoded => encoded.map(Ok).map_err(io::Error::other),
                     })?;
                 }
-                // It stays in `outgoing`, before all that is encrypted later.
+                // The records can count as transmitted, because they are in `outgoing` ahead of anything that is
+                // encrypted later.
                 Ok(ConnectionState::TransmitTlsData(records)) => records.done(),
                 Ok(ConnectionState::PeerClosed) => self.is_closed_by_client = true,
                 Ok(ConnectionState::WriteTraffic(mut traffic)) => {
@@ -235,6 +239,7 @@ impl Session {
                 Ok(_) => outcome = Some(Ok(())),
                 Err(error) => self.failure = Some(Box::new(error)),
             }
+
             consume(&mut self.incoming, discard);
             if let Some(outcome) = outcome {
                 return outcome;
@@ -243,7 +248,8 @@ impl Session {
     }
 }
 
-/// Lets `write` append to a buffer. It gets space for `bytes` at first, and returns how much it has used, or else how much it needs.
+/// Lets `write` append to a buffer, initially offering it `bytes` of space. `write` returns `Ok(Ok(used))`, or
+/// `Ok(Err(needed))` to be called again with more space.
 fn append(
     buffer: &mut BytesMut,
     mut bytes: usize,
@@ -253,7 +259,9 @@ fn append(
     loop {
         buffer.resize(start + bytes, 0);
         let written = write(buffer.split_at_mut(start).1);
-        buffer.truncate(start + if let Ok(Ok(used)) = written { used } else { 0 });
+        let used = if let Ok(Ok(used)) = written { used } else { 0 };
+        buffer.truncate(start + used);
+
         match written? {
             Ok(_) => return Ok(()),
             Err(needed) => bytes = needed,
@@ -261,7 +269,7 @@ fn append(
     }
 }
 
-/// Removes bytes from the start of a buffer, and frees it with the last.
+/// Removes bytes from the start of a buffer, and frees the buffer if it becomes empty.
 fn consume(buffer: &mut BytesMut, bytes: usize) {
     if bytes < buffer.len() {
         buffer.advance(bytes);
@@ -275,6 +283,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsSocket<I> {
         while self.session.plaintext.is_empty() && !self.session.is_closed_by_client {
             ready!(self.poll_receive(cx))?;
         }
+
         let plaintext = &mut self.session.plaintext;
         let count = plaintext.len().min(buf.remaining());
         buf.put_slice(plaintext.split_at(count).0);
@@ -286,19 +295,24 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsSocket<I> {
 impl<I: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsSocket<I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_send(cx))?;
+
         let data = buf.get(..WRITE_BYTES_MAX).unwrap_or(buf);
         let Self { io, session } = &mut *self;
         ENCRYPTED.with_borrow_mut(|encrypted| {
+            // Encrypt into the scratch buffer, so that the connection only allocates for what the socket doesn't
+            // accept.
             encrypted.clear();
             mem::swap(&mut session.outgoing, encrypted);
             let processed = session.process(Output::Data(data));
             mem::swap(&mut session.outgoing, encrypted);
+
             let written = if let Poll::Ready(written) = Pin::new(io).poll_write(cx, encrypted)? { written } else { 0 };
             if let Some(rest @ [_, ..]) = encrypted.get(written..) {
                 session.outgoing.extend_from_slice(rest);
             }
             processed
         })?;
+
         // What the socket doesn't take now is left to the next write or flush.
         let _ = self.poll_send(cx)?;
         Poll::Ready(Ok(data.len()))
@@ -313,6 +327,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsSocket<I> {
         if let [only] = bufs {
             return self.poll_write(cx, only);
         }
+
         ready!(self.poll_send(cx))?;
         JOINED.with_borrow_mut(|joined| {
             joined.clear();
@@ -333,9 +348,11 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsSocket<I> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !mem::replace(&mut self.session.is_closed, true) {
+        if !self.session.is_closed {
+            self.session.is_closed = true;
             self.session.process(Output::CloseNotify)?;
         }
+
         ready!(self.poll_send(cx))?;
         match ready!(Pin::new(&mut self.io).poll_shutdown(cx)) {
             Err(error) if error.kind() == io::ErrorKind::NotConnected => Poll::Ready(Ok(())),

@@ -1,4 +1,4 @@
-//! Which certificates a client accepts against a file.
+//! Which server certificates a client accepts when it has a CA file.
 
 use std::fs;
 
@@ -18,21 +18,27 @@ const NO_CA: Change = |params| params.is_ca = IsCa::ExplicitNoCa;
 const PLAIN: Change = |_| {};
 const EXPIRED: Change = |params| params.not_after = date_time_ymd(2001, 1, 1);
 
-struct Made(rcgen::Certificate, Issuer<'static, KeyPair>);
+struct TestCertificate(rcgen::Certificate, Issuer<'static, KeyPair>);
 
-fn make(name: &str, alternatives: &[&str], changes: &[Change], issuer: Option<&Made>) -> Made {
+fn make(name: &str, alternatives: &[&str], changes: &[Change], issuer: Option<&TestCertificate>) -> TestCertificate {
     let alternatives: Vec<_> = alternatives.iter().map(|&name| name.to_owned()).collect();
-    let (mut params, key) = (CertificateParams::new(alternatives).expect("names"), KeyPair::generate().expect("a key"));
+    let mut params = CertificateParams::new(alternatives).expect("names");
+    let key = KeyPair::generate().expect("a key");
     params.distinguished_name.push(DnType::CommonName, name);
     changes.iter().for_each(|change| change(&mut params));
     let certificate = issuer.map_or_else(|| params.self_signed(&key), |issuer| params.signed_by(&key, &issuer.1));
-    Made(certificate.expect("a certificate"), Issuer::new(params, key))
+    TestCertificate(certificate.expect("a certificate"), Issuer::new(params, key))
 }
 
-fn fault(own: &Made, intermediates: &[&Made], root: &Made) -> Option<CertificateFault> {
+fn fault(
+    own: &TestCertificate,
+    intermediates: &[&TestCertificate],
+    root: &TestCertificate,
+) -> Option<CertificateFault> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&file, root.0.pem()).expect("written");
     let authorities = Authorities::read(&crate::text::Input::file(file.path())).expect("usable");
+
     let intermediates: Vec<_> = intermediates.iter().map(|made| made.0.der().clone()).collect();
     let algorithms = provider().signature_verification_algorithms.all;
     let verified = authorities.verify(own.0.der(), &intermediates, UnixTime::now(), algorithms);
@@ -42,14 +48,16 @@ fn fault(own: &Made, intermediates: &[&Made], root: &Made) -> Option<Certificate
 
 #[test]
 fn a_chain_needs_valid_authorities_up_to_the_file() {
-    let (chain, validity) = (Some(CertificateFault::Chain), Some(CertificateFault::Validity));
+    let chain = Some(CertificateFault::Chain);
+    let validity = Some(CertificateFault::Validity);
     let no_signing: Change = |params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let for_clients: Change = |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let unknown: Change = |params| {
         params.custom_extensions = vec![CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0])];
         params.custom_extensions[0].set_criticality(true);
     };
-    // `webpki` verifies the first kind, and `follow` the second.
+
+    // `webpki` verifies ordinary server certificates, and `verify_chain` those that are marked as a CA.
     for kind in [NO_CA, CA] {
         let cases: [([&[Change]; 3], _); 11] = [
             ([&[CA], &[CA], &[]], None),
@@ -72,6 +80,7 @@ fn a_chain_needs_valid_authorities_up_to_the_file() {
             assert!(fault(&own, &[], &root).is_some(), "case {number}");
             assert!(fault(&own, &[&middle, &root], &make("root", &[], &[CA], None)).is_some(), "case {number}");
         }
+
         let root = make("root", &[], &[CA], None);
         let upper =
             make("upper", &[], &[|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))], Some(&root));
@@ -82,7 +91,8 @@ fn a_chain_needs_valid_authorities_up_to_the_file() {
         let server = make("server", &[], &[PLAIN], Some(&root));
         assert_eq!(fault(&make("db", &[], &[kind], Some(&server)), &[], &server), chain);
 
-        let (own, expired) = (make("db", &[], &[kind], None), make("db", &[], &[kind, EXPIRED], None));
+        let own = make("db", &[], &[kind], None);
+        let expired = make("db", &[], &[kind, EXPIRED], None);
         assert_eq!(fault(&own, &[], &own), None);
         assert_eq!(fault(&own, &[], &make("db", &[], &[kind], None)), chain);
         assert_eq!(fault(&expired, &[], &expired), validity);

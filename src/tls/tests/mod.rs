@@ -45,6 +45,7 @@ fn errors_name_the_invalid_file() {
         refused(&expired.certificate, &expired.key),
         "the certificate in /expired.crt expired at 2001-01-01T00:00:00Z"
     );
+
     let text = fs::read_to_string(&files.certificate).expect("read");
     fs::write(&files.certificate, text.replace('A', "B")).expect("written");
     assert_eq!(refused(&files.certificate, &files.key), "/good.crt has no valid certificate in PEM");
@@ -53,13 +54,16 @@ fn errors_name_the_invalid_file() {
 #[test]
 fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (ours, theirs) = (TestCa::new(), TestCa::new());
-    let (ca, other) = (ours.write_certificate(dir.path(), "ours"), theirs.write_certificate(dir.path(), "theirs"));
+    let ours = TestCa::new();
+    let theirs = TestCa::new();
+    let ca = ours.write_certificate(dir.path(), "ours");
+    let other = theirs.write_certificate(dir.path(), "theirs");
     let files = ours.issue(dir.path(), "node", &["node1.example", "10.0.0.1"]);
     let mutual_tls = |ca: &Path, host: &str| {
         let Files { certificate, key } = files.clone();
         MutualTls::new(MutualTlsFiles { certificate, key, authority: ca.to_owned() }, host.to_owned())
     };
+
     for host in ["node1.example", "10.0.0.1"] {
         mutual_tls(&ca, host).expect("accepted");
     }
@@ -87,9 +91,11 @@ fn a_new_certificate_is_used_if_it_is_valid() {
     fs::write(&files.key, key).expect("written");
     acceptor.reload();
     assert_eq!(expires(), "2100-01-01T00:00:00Z", "the key belongs to the old certificate");
+
     fs::remove_file(&files.key).expect("removed");
     acceptor.reload();
     assert_eq!(expires(), "2100-01-01T00:00:00Z", "there is no key");
+
     fs::write(&files.key, new_key).expect("written");
     acceptor.reload();
     assert_eq!(expires(), "2050-01-01T00:00:00Z");

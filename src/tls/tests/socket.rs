@@ -1,4 +1,4 @@
-//! A client's connection, against rustls's own client.
+//! Tests the server's TLS socket against rustls's own client.
 
 use std::io;
 use std::sync::Arc;
@@ -30,20 +30,23 @@ struct Pair(Acceptor, ClientConfig);
 
 impl Pair {
     fn new(version: &'static SupportedProtocolVersion) -> Self {
-        let (dir, ca) = (tempfile::tempdir().expect("a directory"), TestCa::new());
+        let dir = tempfile::tempdir().expect("a directory");
+        let ca = TestCa::new();
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca.pem.as_bytes()).expect("PEM")).expect("an authority");
+
         let client = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[version]);
         let client = client.expect("a version").with_root_certificates(roots).with_no_client_auth();
         Self(acceptor(&ca.issue(dir.path(), "node", &["localhost"])).expect("a certificate"), client)
     }
 
-    /// Over a pipe that holds this many bytes.
+    /// Performs a handshake over a pipe with a capacity of `bytes`.
     async fn try_connect(
         &self,
         bytes: usize,
     ) -> (io::Result<TlsSocket<DuplexStream>>, io::Result<TlsStream<DuplexStream>>) {
-        let ((server, client), host) = (duplex(bytes), ServerName::try_from("localhost").expect("a name"));
+        let (server, client) = duplex(bytes);
+        let host = ServerName::try_from("localhost").expect("a name");
         join!(accept(self.0.config(), server), TlsConnector::from(Arc::new(self.1.clone())).connect(host, client))
     }
 
@@ -55,7 +58,8 @@ impl Pair {
 
 /// Sends the text to the server, and back.
 async fn echo(server: &mut TlsSocket<DuplexStream>, client: &mut TlsStream<DuplexStream>, text: &[u8]) {
-    let (mut at_server, mut at_client) = (vec![0; text.len()], vec![0; text.len()]);
+    let mut at_server = vec![0; text.len()];
+    let mut at_client = vec![0; text.len()];
     let serve = async {
         server.read_exact(&mut at_server).await?;
         let (first, second) = at_server.split_at(text.len() / 3);
@@ -67,6 +71,7 @@ async fn echo(server: &mut TlsSocket<DuplexStream>, client: &mut TlsStream<Duple
         client.flush().await?;
         client.read_exact(&mut at_client).await
     };
+
     tokio::try_join!(serve, ask).expect("an echo");
     assert!(at_client == text);
 }
@@ -75,7 +80,7 @@ async fn echo(server: &mut TlsSocket<DuplexStream>, client: &mut TlsStream<Duple
 async fn bytes_of_any_size_pass_in_both_directions_and_leave_no_buffer() {
     for version in [&TLS12, &TLS13] {
         let mut pair = Pair::new(version);
-        // Splits even the messages of the handshake.
+        // Fragments this small split even the handshake's messages.
         pair.1.max_fragment_size = Some(64);
         let (mut server, mut client) = pair.connect().await;
         for bytes in [1, 999, 16_384, 16_385, 200_000] {
@@ -98,7 +103,8 @@ async fn a_client_may_change_the_keys() {
 #[tokio::test]
 async fn each_side_closes_on_its_own_and_a_cut_is_an_error() {
     let pair = Pair::new(&TLS13);
-    let ((mut server, mut client), mut text) = (pair.connect().await, String::new());
+    let (mut server, mut client) = pair.connect().await;
+    let mut text = String::new();
     client.write_all(b"request, ").await.expect("written");
     client.shutdown().await.expect("closed");
     server.read_to_string(&mut text).await.expect("a clean end");
@@ -149,9 +155,11 @@ async fn a_session_is_resumed_from_its_ticket_alone() {
         let pair = Pair::new(version);
         let (mut server, mut client) = pair.connect().await;
         echo(&mut server, &mut client, b"a ticket comes first").await;
+
         let mut forgetful = (*pair.0.config()).clone();
         forgetful.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-        let ((server, client), host) = (duplex(10_000), ServerName::try_from("localhost").expect("a name"));
+        let (server, client) = duplex(10_000);
+        let host = ServerName::try_from("localhost").expect("a name");
         let connect = TlsConnector::from(Arc::new(pair.1)).connect(host, client);
         let (_, client) = tokio::try_join!(accept(Arc::new(forgetful), server), connect).expect("a handshake");
         assert_eq!(client.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
