@@ -1,5 +1,6 @@
 //! Finds the Mercure topic selectors that match a topic.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::selector::Literal;
@@ -85,10 +86,10 @@ impl SelectorIndex {
                 let work = selector.weight() * (topic.as_str().len() + WILDCARD_BASE_WORK);
                 if work > work_left {
                     undecided.push(filters);
-                } else if !found.contains_key(&selector.identity()) {
+                } else if let Entry::Vacant(entry) = found.entry(selector.identity()) {
                     work_left -= work;
                     if selector.matches(topic) {
-                        found.insert(selector.identity(), filters);
+                        entry.insert(filters);
                     }
                 }
             }
