@@ -47,7 +47,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
 pub(super) async fn explain_wait(path: PathBuf, log: JoinLog) -> Infallible {
     log.wait_for_problem().await;
 
-    // If the socket can't be opened, the node reports that once it has started.
+    // Ignore a failure to open the socket. The node tries again once it has started, and reports the error then.
     if let Ok((listener, _file)) = listen(&path) {
         http::serve_admin_while_joining(listener, log).await;
     }

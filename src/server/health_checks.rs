@@ -25,9 +25,9 @@ pub(super) struct HealthChecks {
     pub(super) verifier: Option<Arc<TokenVerifier>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
-    /// The node has neither authentication nor `--insecure`.
+    /// Whether every client has full access although `--insecure` is not set, because no authentication is configured.
     pub(super) is_open_by_default: bool,
-    /// The node is open by default, and `--trusted-proxy` shows that it is behind a proxy.
+    /// Whether `is_open_by_default` holds, and `--trusted-proxy` shows that the node is behind a proxy.
     pub(super) is_open_behind_proxy: bool,
 }
 

@@ -1,8 +1,9 @@
 //! Connects a running server to its host, the program that has called [`Server::run`](super::Server::run).
 //!
-//! The host's callback and stop signal have generic types, so all code that uses them is compiled again with each host.
-//! Trait objects would avoid that, but the future of `run` must be `Send` if both are, and accept them if they aren't.
-//! The server therefore reaches them through channels, and only [`relay`] is generic.
+//! The host's callback and stop signal have generic types, so all code that uses them is compiled again for each host.
+//! Trait objects would avoid that, but they are either always `Send` or never, whereas the future of `run` must be
+//! `Send` exactly when the callback and the signal are. The server therefore reaches the two through channels, and only
+//! [`relay`] is generic.
 
 use std::io;
 use std::pin::pin;
@@ -61,7 +62,8 @@ pub(super) async fn relay(
                     OwnedEvent::Condition(status) => report(ServerEvent::Condition(status)),
                     OwnedEvent::Stops => report(ServerEvent::Stops),
                 };
-                // A node that restarts to free its disk no longer waits for the reply.
+                // Sending fails if the server has stopped waiting for the reply, as it does when it restarts its node
+                // to free disk space.
                 let _ = reply.send(result);
             }
         }

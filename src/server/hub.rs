@@ -13,7 +13,8 @@ use crate::mercure::HubUrl;
 /// A token verifier, and the sources of its keys.
 type Verifier = (Arc<TokenVerifier>, Keys);
 
-/// The hub, and the verifiers for publishers and subscribers, whose keys the caller keeps reloading.
+/// The Mercure hub, and the token verifiers of its publishers and subscribers. The caller must keep the verifiers' keys
+/// up to date.
 type Loaded = (Arc<Hub>, [Verifier; 2]);
 
 /// Builds the hub and loads its keys, or returns `None` if the hub is disabled. An unreachable issuer is not an error,
@@ -44,7 +45,8 @@ pub(super) async fn load(config: &Config) -> Result<Option<Loaded>, KeysError> {
         serves_tls: config.tls_cert.is_some(),
         anonymous: config.mercure_anonymous,
         cookie: config.mercure_cookie.clone(),
-        // The broker topic that stores all updates. Its presence list holds the active subscriptions.
+        // The settings of the internal topic that stores all Mercure updates. The hub stores its active subscriptions
+        // as presence members of that topic, so listing them requires presence.
         storage_settings: DefaultSettings { retention, presence: config.mercure_subscriptions },
     };
     Ok(Some((Arc::new(hub), [publishers, subscribers])))

@@ -24,7 +24,8 @@ use crate::text::{self, Input, Placeholders, PublicText, TextError};
 /// Interval between fetches from the issuer. Most issuers publish a key long before they use it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Minimum interval when tokens with unknown key ids trigger fetches. Anyone can send such tokens.
+/// The minimum interval between fetches that are triggered by tokens with unknown key ids. Anyone can send such tokens,
+/// and could otherwise flood the issuer with requests.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(3);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -216,7 +217,8 @@ impl Keys {
         reload: Arc<Notify>,
         tasks: &Supervisor,
     ) {
-        // Enable this before the task starts, so that it applies to the first request.
+        // Let tokens with unknown key ids trigger a fetch. Do so before spawning the task, which may not run until
+        // after the first client request.
         if self.url.is_some() {
             verifier.enable_jwks_refresh();
         }
@@ -315,7 +317,8 @@ fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
             Err(error) => matches!(error, KeyError::NotSecret | KeyError::Short { .. }),
         };
         if is_meant_as_secret && let Some(public) = PublicText::refused(content, *placeholders) {
-            // `KeyError` has no variant for a guessable secret, and adding one would break the public API.
+            // Report a guessable secret as `Unreadable`: `KeyError` has no variant for it, and adding one would break
+            // the public API.
             return Err(KeysError::Unreadable { path: input.name(), setting, source: public.into() });
         }
 

@@ -14,7 +14,8 @@ use crate::config::Config;
 /// reconnect to the others all at once, and those that don't fit into the queue retry after 1, 3, 7 … seconds.
 const BACKLOG: u32 = u16::MAX as u32;
 
-/// Kind of listener. Its `Display` output names the flag, since the peer port is usually left at its default.
+/// Identifies one of a node's ports in error messages. `Display` names the flag that sets the port, since an operator
+/// who relies on the default may not know that flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Listener {
@@ -68,7 +69,8 @@ fn bind(address: SocketAddr, listener: Listener) -> Result<(TcpListener, SocketA
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
-    // A restart doesn't have to wait for connections of the previous process to time out.
+    // With `SO_REUSEADDR`, a restarted node can bind the port while the previous process's connections are still in
+    // `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)

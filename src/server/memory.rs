@@ -1,4 +1,5 @@
-//! The memory limit of this process's control group, which is how containers and systemd set one.
+//! Compares memory use with the limit of the process's control group (cgroup). Containers and systemd limit memory
+//! through cgroups.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -78,7 +79,7 @@ impl Group {
         let limit = ["memory.max", "memory.high"].into_iter().filter_map(|file| self.number(file)).min()?;
 
         let kernel = self.sum(&["kernel"]).saturating_sub(self.sum(&["slab_reclaimable"]));
-        // Before Linux 5.18, `kernel` is missing, and only its main parts are listed.
+        // Before Linux 5.18, `memory.stat` has no `kernel` total, so add up the main kinds of kernel memory instead.
         let parts = self.sum(&["kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]);
         Some(MemoryUse { used: self.sum(&["anon", "shmem", "sock"]) + kernel.max(parts), limit })
     }

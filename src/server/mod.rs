@@ -133,7 +133,8 @@ impl Server {
         host::relay(move |host| self.run_boxed(fan_out, host, reload), report, stop).await
     }
 
-    /// Erases the future's type, because even a non-generic `async fn` is compiled in the crate that polls it.
+    /// Boxes the server's future, so that its code is compiled once, in this crate. Even a non-generic `async fn` would
+    /// be compiled again in each crate that polls it.
     #[inline(never)]
     fn run_boxed(self, fan_out: Handle, host: Host, reload: Arc<Notify>) -> BoxFuture<'static, Result<(), RunError>> {
         Box::pin(self.run_with_restarts(fan_out, host, reload))
@@ -187,7 +188,8 @@ impl Server {
         let member = ClusterNode::new(config.peer_address(peer_listen), config.client_url(listen), is_learner);
         let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out.clone());
 
-        // `node` is kept until the end: it locks the data directory, to which other tasks still write.
+        // Keep `node` alive in `stopped` until all tasks have ended: it holds the lock on the data directory, to which
+        // they may still write.
         let (stopped, exporting) =
             match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, host)).await {
                 Ok((node, peers)) => {
@@ -212,19 +214,20 @@ impl Server {
         if let Some(panic) = tasks.fatal_panic() {
             return Err(RunError::Fault(Some(Fault::Engine(panic.to_string()))));
         }
-        // If the node never started, the caller reports the error instead.
+        // Don't log "stopped" for a node that never started. The caller reports the startup error.
         if stopped.is_ok() {
             info!("stopped");
         }
 
-        // If the system has chosen the ports, the next start in this process keeps them.
+        // If port 0 was configured, the system has picked free ports. Reuse them if this process restarts the node.
         self.config.listen = listen;
         self.config.peer_listen = Some(peer_listen);
         stopped
     }
 
     /// Serves the admin socket while `running` is pending. If `running` succeeds, moves clients to other nodes and
-    /// finishes pending writes, with the socket still open. Returns early if a restart would free a full disk.
+    /// finishes pending writes, with the socket still open. Returns `Stop::OutOfSpace` early if the disk is full, and
+    /// replacing the node's data with a snapshot would free space.
     async fn serve(
         &self,
         node: &Node,
@@ -289,7 +292,7 @@ async fn start_node(
     let bootstrapped = tasks.stop.child_token();
     let endpoint = settings.unidentified_endpoint(tasks.tracker.clone(), bootstrapped.clone());
 
-    // Discovery has its own task, since reading the log blocks this one.
+    // Answer other nodes' discovery requests on a separate task, since reading the Raft log blocks the current task.
     let discovery = tokio::spawn({
         let bootstrap = bootstrap.clone();
         async move {

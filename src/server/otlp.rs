@@ -37,7 +37,7 @@ const EXPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The request timeout, which equals the default of OpenTelemetry's exporters.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A longer response is ignored, since a collector wouldn't send one.
+/// The maximum size of a response body that is parsed. A real collector's responses are much shorter.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Timeout for flushing the remaining spans when the node stops.
@@ -50,7 +50,7 @@ pub(super) struct Exporter {
     queue: mpsc::Receiver<Record>,
     exported: Counter,
     dropped: Counter,
-    /// Whether the last request failed, at least in part. Only the first failure in a row is logged.
+    /// Whether the last request failed, at least in part. Of consecutive failures, only the first is logged.
     failing: bool,
 }
 
@@ -125,7 +125,7 @@ impl Exporter {
                 self.dropped.inc_by(refused);
                 self.exported.inc_by(count - refused);
 
-                // The message may also be a warning about spans that were accepted.
+                // A collector may accept all spans and still put a warning in `error_message`. Log that too.
                 let failing = refused > 0 || !error_message.is_empty();
                 if failing && !self.failing {
                     warn!(refused, error = error_message, "the collector refuses traces (--otlp-endpoint)");
@@ -198,7 +198,7 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     number.ok_or_else(|| D::Error::custom("not a number"))
 }
 
-/// The `Resource` that sent the spans: this node.
+/// Builds the OTLP `Resource` that identifies this node as the source of the spans.
 fn resource(cluster: &ClusterView) -> Value {
     let attributes = [
         ("service.name", "repl".to_owned()),
@@ -210,13 +210,13 @@ fn resource(cluster: &ClusterView) -> Value {
     json!({"attributes": attributes})
 }
 
-/// An `ExportTraceServiceRequest`.
+/// Builds the body of a request to the collector, an OTLP `ExportTraceServiceRequest`.
 fn request(resource: &Value, spans: &[Record]) -> Value {
     let spans: Vec<Value> = spans.iter().map(span).collect();
     json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"scope": {"name": "repl"}, "spans": spans}]}]})
 }
 
-/// A `Span`. Ids are hexadecimal, 64-bit integers are strings, and enums are numbers.
+/// Encodes a record as an OTLP `Span`. Ids are hexadecimal, 64-bit integers are strings, and enums are numbers.
 fn span(record: &Record) -> Value {
     let kind = match record.kind {
         Kind::Internal => 1,
@@ -240,7 +240,7 @@ fn span(record: &Record) -> Value {
         "startTimeUnixNano": unix_nanos(record.began),
         "endTimeUnixNano": unix_nanos(record.began + record.took),
         "attributes": attributes.collect::<Vec<_>>(),
-        // `STATUS_CODE_ERROR` or `STATUS_CODE_UNSET`.
+        // In OTLP, 2 is `STATUS_CODE_ERROR` and 0 is `STATUS_CODE_UNSET`.
         "status": {"code": if record.failed { 2 } else { 0 }},
     })
 }

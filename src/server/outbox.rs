@@ -1,4 +1,4 @@
-//! Setup of the outbox, and its findings.
+//! Builds the outbox's options from the settings, and reports the outbox's health warnings.
 
 use std::time::Duration;
 

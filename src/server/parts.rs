@@ -28,7 +28,7 @@ use crate::{logging, mercure, peer};
 pub(super) struct Parts<'a> {
     config: &'a Config,
     tasks: &'a Supervisor,
-    /// The bound address for clients.
+    /// The address that the client port is bound to.
     listen: SocketAddr,
     pub(super) certificates: Certificates,
     /// The token verifiers of the API and of the Mercure hub.
@@ -141,7 +141,8 @@ impl<'a> Parts<'a> {
         registry.register_collector(Box::new(NodeCollector(node.clone())));
         tasks.spawn("health monitor", self.health_checks.run(node.clone(), &self.limits));
 
-        // The webhook reports its read progress on this channel, so that the outbox can wait for it.
+        // The webhook reports on this channel how far it has read its topics, so that the outbox can delay publishing
+        // while the webhook lags behind.
         let reading = watch::Sender::default();
         if let Some((outbox, options)) = self.outbox {
             let reading = reading.subscribe();

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use crate::task::Supervisor;
 
-/// A shutdown step that takes longer is logged, since an operator may be waiting at a terminal.
+/// A shutdown step that takes longer than this is logged, since an operator may be waiting at a terminal.
 const SLOW_STOP_LOG_AFTER: Duration = Duration::from_millis(500);
 
 /// Timeout for the remaining tasks after consensus has stopped. The final checkpoint takes most of that time.

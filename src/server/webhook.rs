@@ -1,4 +1,4 @@
-//! Setup of the webhook, and its findings.
+//! Builds the webhook's options from the settings, and reports the webhook's health warnings.
 
 use std::time::Duration;
 
