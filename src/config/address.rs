@@ -26,7 +26,7 @@ impl PeerAddress {
         &self.host
     }
 
-    /// `host:port`, with `port` as the default.
+    /// Formats the address as `host:port`. Uses `port` if the address has no port of its own.
     #[must_use]
     pub fn with_port(&self, port: u16) -> String {
         let port = self.port.unwrap_or(port);
@@ -255,8 +255,8 @@ impl ParseValue for HeaderName {
     }
 }
 
-/// One or more public URLs of the Mercure hub. The public API declares the setting as a single value of this type, so
-/// the list is inside it.
+/// One or more public URLs of the Mercure hub (`--mercure-audience`). This type wraps the list because changing the
+/// setting's type to a `Vec` would break the crate's public API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct AudienceUrl(Vec<HttpUrl>);
 

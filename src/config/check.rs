@@ -169,7 +169,8 @@ impl Config {
     /// Combinations that work, but are probably a mistake.
     #[must_use]
     pub fn warnings(&self) -> Vec<&'static str> {
-        // Only public keys call for an audience check, since a secret is rarely shared with other applications.
+        // Public keys may belong to an issuer that also signs tokens for other applications, so the audience should be
+        // checked. A secret is rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();
         let advertises_wildcard = self

@@ -94,7 +94,7 @@ fn resembles_setting(variable: &str) -> bool {
     };
 
     match &*name {
-        // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
+        // `REPL_PORT` probably means `REPL_LISTEN`, and `REPL_POLICY` means `REPL_POLICIES`.
         "port" | "policy" => true,
         // `REPL_USER` usually names a database's replication user, and is not short for `REPL_USER_HISTORY_BYTES`.
         "user" => false,

@@ -77,7 +77,8 @@ impl ConfigError {
         let advice = if name == CONFIG.name() {
             "a configuration file can't include another one".to_owned()
         } else if name == "server" {
-            // Many other programs have a `[server]` section, so don't suggest `sender`.
+            // `server` is probably a `[server]` section, as many other programs have. Suggesting the most similar
+            // setting, `sender`, would mislead.
             NO_SUGGESTION.to_owned()
         } else {
             let suggestion =

@@ -73,7 +73,8 @@ pub(super) fn syntax_error(text: &str, error: &Error) -> String {
     format!("{}{advice}{}", error.message().trim().replace('\n', ", "), Lookalike::remark(line))
 }
 
-/// The value as strings. `None` for types that no setting has.
+/// Converts a TOML value to one string, or an array to one string per item. Returns `None` for a TOML type that no
+/// setting accepts.
 fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
         DeValue::Array(items) => items.iter().map(|item| scalar(item.get_ref())).collect(),
@@ -84,7 +85,7 @@ fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
 pub(super) fn scalar(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.clone().into_owned()),
-        // A number that doesn't fit is refused later, with the error message of its setting.
+        // An integer that doesn't fit a `u64` is passed on as written, so that the setting's parser reports the error.
         DeValue::Integer(number) => Some(
             u64::from_str_radix(number.as_str(), number.radix())
                 .map_or_else(|_| number.as_str().to_owned(), |number| number.to_string()),

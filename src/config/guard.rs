@@ -70,8 +70,8 @@ impl Config {
         !self.requires_auth() && !self.insecure
     }
 
-    /// Whether the node is [open by default](Self::is_open_by_default) and has a trusted proxy. A temporary node
-    /// doesn't count, since its proxy setting is meant for production.
+    /// Whether the node is [open by default](Self::is_open_by_default) and has a trusted proxy. A `--temporary` node is
+    /// exempt, since its `--trusted-proxy` probably comes from a configuration file written for production.
     pub(crate) fn is_open_behind_proxy(&self) -> bool {
         self.is_open_by_default() && !self.trusted_proxy.is_empty() && !self.temporary
     }

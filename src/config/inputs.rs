@@ -55,7 +55,7 @@ pub(crate) fn content(variable: &'static str, value: &str) -> Result<Input, Conf
 
     let reason = match Debris::find(value) {
         Some(debris) => format!("{debris}: paste the value alone"),
-        // A path would work as a secret, but anybody could guess it.
+        // Reject a path. It would otherwise be used as the secret itself, and is easy to guess.
         None if is_path(value) => format!("is the name of a file, not its content: put that into {variable}_FILE"),
         None => return Ok(Input::variable(variable, value)),
     };
@@ -79,8 +79,8 @@ impl Config {
         if self.temporary || self.insecure { Placeholders::Allowed } else { Placeholders::Refused }
     }
 
-    /// Returns warnings about secrets that are placeholders or contain [`Debris`]. The debris is not removed, since
-    /// token signers and other nodes may use the same bytes. Does blocking I/O.
+    /// Returns warnings about secrets that are placeholders or contain stray pasted text ([`Debris`]). That text stays
+    /// in the secret, since token signers and other nodes may use the same bytes. Does blocking I/O.
     pub(crate) fn secret_warnings(&self) -> BTreeSet<String> {
         let keys = [&self.token_secret_file, &self.mercure_publisher_key_file, &self.mercure_subscriber_key_file];
         let secrets = keys.into_iter().flatten().chain(&self.cluster_secret_file);
@@ -110,7 +110,7 @@ pub(crate) fn secret_warning(file: &Input, content: &[u8]) -> Option<String> {
     }
 
     let debris = Debris::find(text)?;
-    // An unexpanded reference is reported separately, as a placeholder.
+    // `placeholder_warning` already reports an unexpanded variable such as `${SECRET}`.
     if debris == Debris::Reference {
         return None;
     }

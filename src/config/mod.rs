@@ -86,8 +86,8 @@ impl Config {
         check::check(&config).map(|()| config.sources)
     }
 
-    /// Like [`Self::load`], for a command that starts no node. The settings need not be complete: an operator's shell has the
-    /// node's file, but not the variables with its secrets.
+    /// Like [`Self::load`], for a command that starts no node. The settings need not be complete: an operator's shell
+    /// can read the node's configuration file, but lacks the environment variables that hold the node's secrets.
     pub(crate) fn load_for_command(
         flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -125,7 +125,8 @@ impl Config {
             }
         }
 
-        // A temporary node may share its file with a production node, but not its addresses, data or cluster.
+        // A `--temporary` node may use a production node's configuration file, so ignore the addresses, paths and
+        // cluster settings in that file.
         let temporary = Setting::of("temporary");
         if sources.read(temporary).unwrap_or(false) {
             if matches!(sources.origin(temporary), Origin::File { .. }) {

@@ -88,8 +88,10 @@ fn is_meant_as_json(text: &str) -> bool {
     text.starts_with('{') && unquoted.contains(':') && !unquoted.contains('=')
 }
 
+/// Parses a table that maps topic patterns to policies.
+///
 /// # Errors
-/// The first error in each invalid policy.
+/// Returns the first error of each invalid policy.
 pub(super) fn parse(table: &DeTable<'_>) -> Result<DeclaredPolicies, Vec<Fault>> {
     let mut policies = DeclaredPolicies::new();
     let mut faults = Vec::new();

@@ -17,7 +17,7 @@ pub(crate) fn redacted(text: &str) -> String {
 /// Redacts an unknown key or an unexpected argument, which may be a misplaced secret. Only text that looks harmless is
 /// shown.
 pub(crate) fn stray(text: &str) -> String {
-    // A cluster secret has at least 16 bytes, and a token secret at least 32.
+    // These lengths are chosen to hide secrets: a cluster secret has at least 16 bytes, and a token secret at least 32.
     const SECRET_BYTES_MIN: usize = 16;
     const NAME_BYTES_MAX: usize = 31;
 
@@ -39,7 +39,7 @@ pub(super) fn valid(setting: &Setting, text: &str) -> String {
 /// split at a comma in its password.
 pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
     let is_url = matches!(setting.kind, Kind::One("URL") | Kind::Many("URL" | "ORIGIN"));
-    // The path of a webhook is often its secret.
+    // A webhook URL often has a secret token in its path.
     let has_secret_path = setting.field == "webhook_url" && text.contains(['/', ':']);
     if has_secret_path || (is_url && is_split) {
         return SecretUrl::new(text).only_scheme();
@@ -47,7 +47,7 @@ pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
 
     match setting.kind {
         _ if is_url => SecretUrl::new(text).to_string(),
-        // This may be a whole header, including a secret value.
+        // The user may have given `Name: value` instead of a header name, and the value may be secret.
         Kind::One("NAME") | Kind::Many("NAME") if text.contains([':', ' ']) => HIDDEN.to_owned(),
         // A switch consumes the argument that follows it, which may be a misplaced secret.
         Kind::One("NAME") | Kind::Many("NAME") | Kind::Switch => stray(text),

@@ -1,4 +1,4 @@
-//! The definition of a setting: its name in three spellings, its help, its default and its bounds.
+//! The definition of a setting: its name (as a flag, a variable and a TOML key), its help, its default and its bounds.
 
 use super::SETTINGS;
 use super::value::Value;
@@ -9,7 +9,7 @@ pub struct Setting {
     /// The name of the field that holds the value: `data_dir`.
     pub field: &'static str,
     pub help: &'static str,
-    /// The heading in the help. [`Self::HIDDEN`] is not listed.
+    /// The heading under which `--help` lists the setting. The group [`Self::HIDDEN`] is left out of the help.
     pub group: &'static str,
     pub kind: Kind,
     /// The default value.
@@ -23,7 +23,7 @@ pub struct Setting {
 pub enum Kind {
     /// `true` or `false`; a flag alone means `true`.
     Switch,
-    /// One value, with its name for the help.
+    /// The setting takes one value. Holds the value's placeholder in `--help`, such as `URL`.
     One(&'static str),
     /// Any number of values: a repeated flag, commas, or a TOML array.
     Many(&'static str),
@@ -33,7 +33,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     Value(&'static str),
-    /// No value. The text describes the effect, for the help.
+    /// The setting has no default value. Holds the help text that says what happens if it is left unset.
     Unset(&'static str),
 }
 
@@ -82,7 +82,8 @@ impl Setting {
     }
 }
 
-/// Expands the table into the struct of values, the list of rows, and the function that parses the values.
+/// Generates three items from the definitions of the settings: a struct with a field for each setting, the list
+/// `SETTINGS`, and the function `read` that parses the values.
 macro_rules! settings {
     (
         $(#[$doc:meta])*

@@ -404,8 +404,8 @@ impl Config {
 
     /// The address to listen on for other nodes.
     ///
-    /// By default the port after the clients' port, or any free one if that is 0. Without peer authentication it
-    /// is on loopback: accepting clients from everywhere must not open the log to everyone.
+    /// The default port is the client port plus one, or any free port if the client port is 0. Without peer
+    /// authentication, the default host is loopback, so that a public `--listen` address doesn't expose the Raft log.
     pub(crate) fn peer_listen_address(&self) -> SocketAddr {
         self.peer_listen.unwrap_or_else(|| {
             let same_host = self.authenticates_peers() || is_loopback(self.listen.ip());

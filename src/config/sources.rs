@@ -56,8 +56,8 @@ impl fmt::Debug for Sources {
 pub(super) enum Ignored {
     /// The value is empty, which is how systemd units and Compose files leave a setting unset.
     Empty,
-    /// The name begins with an invisible character, usually the byte-order mark of an `.env` file. Honouring the
-    /// variable could switch an existing node to another data directory.
+    /// The name begins with an invisible character, usually the byte-order mark of an `.env` file. The name is not
+    /// repaired: an existing node has run without the variable, and applying it now could change the data directory.
     Misnamed,
 }
 
@@ -139,18 +139,19 @@ impl Sources {
         V::read(setting, &self.texts(setting)).map_err(|error| self.invalid_value(setting, &error.text, error.reason))
     }
 
-    /// Describes syntax that the user probably expected to be parsed: a JSON list, or a comment in a variable.
+    /// Returns a warning if a value contains syntax that is taken literally, although the user probably expected it to
+    /// be parsed: a JSON list, or a `#` comment in an environment variable.
     pub(super) fn literal_syntax(&self, setting: &Setting) -> Option<&'static str> {
         let values = self.values(setting);
         let has_comment = values.iter().any(|value| value.contains(" #") || value.contains("\t#"));
-        // Policies are TOML, which has comments.
+        // `policies` is exempt, since its value is parsed as TOML, where `#` does begin a comment.
         if has_comment && self.origin(setting) == Origin::Environment && setting.field != "policies" {
             return Some("has a `#` comment, which counts as a part of its value: move the comment to its own line");
         }
 
         let Kind::Many(item) = setting.kind else { return None };
         let has_quotes = values.iter().any(|value| value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']));
-        // In other kinds of lists, brackets may enclose an IPv6 address.
+        // Check only lists of patterns or texts for brackets. In other lists, they may enclose an IPv6 address.
         let has_brackets =
             matches!(item, "PATTERN" | "TEXT") && values.first()?.starts_with('[') && values.last()?.ends_with(']');
         if has_quotes || has_brackets {

@@ -38,7 +38,7 @@ fn explanation(setting: &Setting) -> String {
     format!("{}{unset}{}{}", setting.help.trim(), bound("Minimum:", setting.min), bound("Maximum:", setting.max))
 }
 
-/// The default, or the placeholder if there is none.
+/// Returns the value that the template shows for a setting: its default, or else a placeholder.
 fn value(setting: &Setting) -> String {
     match (setting.fallback, setting.kind) {
         (Fallback::Value(text), _) if text.parse::<u64>().is_ok() => text.to_owned(),

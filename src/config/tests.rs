@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::domain::Retention;
 
-/// Reads settings from a file of this content, variables and flags: `NAME=value --flag=value`. Returns errors as text,
-/// with the file's path replaced by `repl.toml`.
+/// Loads a configuration. `file` is the content of the configuration file, and `args` lists variables and flags, such
+/// as `NAME=value --flag=value`. Returns errors as text, with the file's path replaced by `repl.toml`.
 fn try_load(file: &str, args: &str) -> Result<Config, String> {
     let mut path = tempfile::NamedTempFile::new().expect("a temporary file");
     path.write_all(file.as_bytes()).expect("written");
@@ -390,7 +390,7 @@ fn an_unreachable_node_can_not_join_another_machine() {
          --cluster-secret-file or a certificate, and set --peer-listen to an address that the others reach",
     );
     assert!(try_load("", "--join=127.0.0.1,localhost:1,[::1]").is_ok());
-    // The advertised address may lead to loopback through a tunnel.
+    // With `--advertise-peer`, the node may listen on loopback: a tunnel may forward the advertised address to it.
     assert!(try_load("", "--join=node1 --advertise-peer=node2").is_ok());
 }
 

@@ -5,7 +5,7 @@ use crate::text::Input;
 
 /// A single value that can be parsed from text.
 pub(super) trait ParseValue: Sized + PartialOrd {
-    /// The placeholder in the help.
+    /// The placeholder for the value in `--help`, such as `URL`.
     const NAME: &str;
 
     /// Completes the sentence "… is not …" in error messages.
@@ -18,8 +18,10 @@ pub(super) trait ParseValue: Sized + PartialOrd {
 pub(super) trait Value: Sized {
     const KIND: Kind;
 
+    /// Parses the texts that were configured for `setting`.
+    ///
     /// # Errors
-    /// The first invalid text.
+    /// Returns the first text that is not a valid value.
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText>;
 
     /// Builds the value from a variable that holds the content of the setting's file. Returns `None` if the setting
@@ -59,7 +61,7 @@ fn parse<T: ParseValue>(setting: &Setting, text: &str) -> Result<T, InvalidText>
     Ok(value)
 }
 
-/// The text of a setting that takes one value.
+/// Returns the only text in `raw_values`, if any. Fails if there are several.
 pub(super) fn at_most_one(raw_values: &[String]) -> Result<Option<&str>, InvalidText> {
     match raw_values {
         [] => Ok(None),
