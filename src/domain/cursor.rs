@@ -59,7 +59,7 @@ impl fmt::Display for Epoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cursor {
     pub epoch: Epoch,
-    /// The last position that the client has, or doesn't need.
+    /// The position after which a stream resumes. The client has received or skipped everything up to it.
     pub position: Position,
 }
 

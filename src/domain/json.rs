@@ -22,7 +22,8 @@ pub enum JsonError {
 }
 
 impl JsonText {
-    /// Nesting of arrays and objects. Half the limit of common parsers, so that messages can be embedded in other documents.
+    /// The maximum nesting depth of arrays and objects. It is half the limit of common parsers, so that messages can be
+    /// embedded in other documents.
     pub const DEPTH_MAX: usize = 64;
 
     /// Validates a text and removes insignificant whitespace.

@@ -27,7 +27,8 @@ pub enum EventTypeError {
     /// The prefix `repl.` is reserved for the broker's own events.
     #[error("types that start with `repl.` are reserved")]
     Reserved,
-    /// Events that an `EventSource` dispatches itself: pages would mistake a message for a lost connection.
+    /// The type is `open` or `error`. An `EventSource` dispatches these events itself, so a page would mistake the
+    /// message for a change of its connection's state.
     #[error("`open` and `error` are reserved: an EventSource dispatches these events itself")]
     OfEventSource,
 }
@@ -127,7 +128,7 @@ impl Headers {
         Self(JsonText::parse(&serde_json::json!({ Self::CUT: reason }).to_string()).expect("an object"))
     }
 
-    /// The inverse of [`Self::for_cut`].
+    /// Returns why the topic ended early, if these headers were created by [`Self::for_cut`].
     pub(crate) fn cut_reason(&self) -> Option<String> {
         self.to_map().remove(Self::CUT)
     }
@@ -203,7 +204,7 @@ impl IdempotencyKey {
         &self.0
     }
 
-    /// A key that no client can send, and a fingerprint for it.
+    /// Returns a placeholder key and fingerprint that match no publish. The key is empty, which no client can send.
     pub(crate) fn unmatchable() -> (Self, Fingerprint) {
         (Self(Box::default()), Fingerprint([0; 16]))
     }
@@ -272,7 +273,7 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
-    /// Computes the fingerprint if there is a key.
+    /// Creates a message. If it has an idempotency key, also computes the fingerprint of its content.
     #[must_use]
     pub fn new(value: JsonText, headers: Headers, kind: Option<EventType>, key: Option<IdempotencyKey>) -> Self {
         let key = key.map(|key| {
@@ -307,7 +308,7 @@ impl Fingerprint {
 
     fn of(value: &JsonText, headers: &Headers, kind: Option<&EventType>, end: bool) -> Self {
         let mut hash = Sha256::new();
-        // None of the parts contains a line feed, so the separator is unambiguous.
+        // None of the hashed fields contains a line feed, so a line feed separates them unambiguously.
         hash.update(kind.map_or("", EventType::as_str));
         hash.update("\n");
         hash.update(headers.as_str());
@@ -347,8 +348,8 @@ impl Serialize for NewMessage {
     }
 }
 
-/// The type of a message, and whether it closes its topic. The first two variants are encoded like an `Option`, which
-/// older releases read and write.
+/// The serialized form of a message's event type, and of whether it ends its topic. Older releases have only an
+/// `Option` of the type here, so the first two variants are encoded like an `Option`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum EventTypeAndEndOfTopic<T> {
     None,

@@ -29,7 +29,8 @@ impl OriginPattern {
         let Some(host) = origin.strip_prefix(scheme) else { return false };
         let is_subdomain = host.strip_suffix(site).is_some_and(|subdomain| subdomain.ends_with('.'));
 
-        // A subdomain may belong to someone else: `s3.amazonaws.com` is a public suffix under `amazonaws.com`.
+        // Also require the same registered domain, since a subdomain may have another owner. For example,
+        // `*.amazonaws.com` must not match `bucket.s3.amazonaws.com`, which any customer could have created.
         is_subdomain && registrable_domain(host) == registrable_domain(site)
     }
 }

@@ -22,7 +22,7 @@ pub enum PatternError {
     RestNotLast,
     #[error("`*` must be a whole level, as in `orders:*`")]
     PartOfLevel,
-    /// No topic name could match.
+    /// The text breaks the rules for topic names, so it could never match a topic.
     #[error("not a pattern for topic names")]
     Name(#[source] TopicNameError),
 }
@@ -143,7 +143,7 @@ text_conversions!(Pattern, PatternError);
 pub struct Selection {
     /// Topics that are selected by name. They needn't exist yet.
     pub topics: BTreeSet<TopicName>,
-    /// New topics that match are included as soon as they are created.
+    /// Patterns that select topics, including topics that are created after the stream has opened.
     pub patterns: BTreeSet<Pattern>,
 }
 

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Pattern, TopicName};
 
-/// Patterns with at most this many levels are always admitted, since they have only 93 possible shapes.
+/// Patterns with at most this many levels are exempt from `SHAPES_MAX`, since they have only 93 possible shapes
+/// (arrangements of wildcards).
 const SHORT_LEVELS: usize = 5;
 
-/// Longer patterns have too many possible shapes, so a new shape is admitted only while the index has fewer than this.
+/// Once the index has this many shapes, a longer pattern with a new shape is replaced with a broader, short pattern.
+/// The limit bounds the cost of matching, which takes one lookup per shape.
 const SHAPES_MAX: usize = 512;
 
 /// A map from patterns to values, grouped by [`Shape`]. Among the patterns of one shape, at most one matches a name,
@@ -33,8 +35,8 @@ impl<T> Default for PatternIndex<T> {
 }
 
 impl<T> PatternIndex<T> {
-    /// If the index can't admit the shape of `pattern`, returns a broader pattern to use instead: its first levels,
-    /// followed by `**`.
+    /// Returns a broader pattern to index instead of `pattern`, if `pattern` is long and would add a shape beyond
+    /// `SHAPES_MAX`. The substitute consists of the first `SHORT_LEVELS` levels, followed by `**`.
     pub(crate) fn substitute(&self, pattern: &Pattern) -> Option<Pattern> {
         if self.0.len() < SHAPES_MAX || self.0.contains_key(&Shape::of(pattern)) {
             return None;
@@ -114,7 +116,8 @@ impl Shape {
         Self { length: is_literal.len(), is_open: pattern.length().is_none(), is_literal }
     }
 
-    /// Replaces `literals` with the levels of a name or a pattern at which this shape has no wildcard.
+    /// Overwrites `literals` with the lookup key of `text`, a topic name or a pattern. The key consists of the levels
+    /// of `text` at which this shape has no wildcard.
     fn write_literals(&self, text: &str, literals: &mut String) {
         literals.clear();
         literals.reserve(text.len() + 1);

@@ -8,8 +8,8 @@ use super::Timestamp;
 /// derived from them.
 const TIME_MASK: u64 = (1 << 48) - 1;
 
-/// A version 8 UUID that ends with the cluster's creation time. Permanent clusters have version 4, so the id alone
-/// shows whether a cluster is temporary. The outbox relies on that.
+/// The id of a temporary cluster: a version 8 UUID that ends with the creation time. Permanent clusters have version 4,
+/// so the outbox can tell from the id alone whether the cluster that owns its table is temporary.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TemporaryCluster(Uuid);
 

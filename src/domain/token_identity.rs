@@ -39,7 +39,8 @@ pub struct TokenIdentity {
 }
 
 impl TokenIdentity {
-    /// The limit for `sub` and `jti`: they are stored with revocations, and a subject may be part of a topic name.
+    /// The maximum length of the `sub` and `jti` claims. They are limited because revocations store them, and because a
+    /// subject may be part of a topic name.
     pub const NAME_BYTES_MAX: usize = 255;
 }
 

@@ -102,12 +102,12 @@ impl TopicName {
         matches!(self.as_str(), HUB | HUB_SUBSCRIPTIONS)
     }
 
-    /// An internal name, for the presence events of this topic in the broker.
+    /// The internal name under which the broker fans out this topic's presence events.
     pub(crate) fn presence(&self) -> Self {
         Self(format!("$presence:{self}").into())
     }
 
-    /// An internal name, for the online/offline events of this user in the broker.
+    /// The internal name under which the broker fans out this user's online and offline events.
     pub(crate) fn status_of(user: &UserId) -> Self {
         Self(format!("$user:{user}").into())
     }

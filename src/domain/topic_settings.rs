@@ -14,7 +14,7 @@ pub(crate) struct TopicSettings {
     pub(crate) retention: Retention,
     /// Whether the users who read the topic are tracked.
     pub(crate) presence: bool,
-    /// The topic to which the joins and leaves of its members are appended.
+    /// Another topic, which receives a message whenever a presence member joins or leaves this topic.
     pub(crate) presence_log: Option<TopicName>,
     pub(crate) expiry: Expiry,
     pub(crate) end: Ending,
@@ -83,7 +83,7 @@ impl TopicPolicy {
     }
 }
 
-/// The policies in the settings of a node.
+/// The policies that are declared in a node's configuration, by topic pattern.
 pub(crate) type DeclaredPolicies = BTreeMap<Pattern, TopicPolicy>;
 
 /// When an idle topic is deleted automatically.
@@ -145,7 +145,8 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Whether a message of this size can be kept. A topic that keeps nothing on purpose takes messages of any size.
+    /// Whether these limits allow publishing a message of this size. A topic that is configured to retain no messages
+    /// accepts any size.
     #[must_use]
     pub fn can_hold(self, size_bytes: usize) -> bool {
         self.keeps_nothing() || size_bytes as u64 <= self.max_bytes

@@ -19,7 +19,7 @@ pub struct UserId(Arc<str>);
 pub struct UserIdError;
 
 impl UserId {
-    /// The same limit as for topic names, in which a user id may be a level.
+    /// The maximum length. It equals that of topic names, which may contain a user id, as in `inbox:USER`.
     pub const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors
