@@ -26,8 +26,9 @@ impl StreamFilter {
         Self { subscribed, readable }
     }
 
-    /// Whether the filter subscribes to one of the update's topics and, for a private update, may read one. The two may
-    /// differ: applications address a user by adding a topic that only this user may read.
+    /// Whether the stream gets this update. It must subscribe to one of the update's topics and, if the update is
+    /// private, its token must allow one of them. These needn't be the same topic: applications address a user by
+    /// adding a topic that only this user may read.
     pub(crate) fn includes(&self, update: &Envelope) -> bool {
         let matches_update = |selectors: &[Selector]| {
             update.topics().any(|topic| selectors.iter().any(|selector| selector.matches(&topic)))
@@ -125,7 +126,8 @@ impl<T> FilterIndex<T> {
     }
 
     /// Returns the value of each filter that may [include](StreamFilter::includes) an update, and whether it certainly
-    /// does. A match is uncertain only if the work budget ran out before the filter's selectors were tried.
+    /// does. The work of matching one update is limited, and a match is uncertain if that limit was reached before the
+    /// filter's selectors were tried.
     pub(crate) fn matching(&self, update: &Envelope) -> impl Iterator<Item = (&T, bool)> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
@@ -154,8 +156,8 @@ impl<T> FilterIndex<T> {
     }
 }
 
-/// Intersects two unions of sets of filter ids. Iterates over the smaller union, since all users may subscribe to a
-/// topic that only one of them may read.
+/// Returns the filter ids that occur in both lists of sets. Iterates over the list with fewer ids, since the sizes can
+/// differ greatly: all users may subscribe to a topic that only one of them may read.
 fn intersection(mut unions: [&[&FilterIds]; 2]) -> FilterIds {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;

@@ -12,7 +12,8 @@ const COMPILED_BYTES_MAX: usize = 32 * 1024;
 /// Size limit of the DFA cache, per expression and thread.
 const CACHE_BYTES_MAX: usize = 32 * 1024;
 
-/// The expressions in use, by source. A URL pattern has eight, most of which are the same for all subscribers.
+/// The compiled expressions in use, keyed by their source text. A URL pattern needs one for each of a URL's eight
+/// components, and most of them are the same for all subscribers.
 static IN_USE: Mutex<BTreeMap<Box<str>, Weak<Compiled>>> = Mutex::new(BTreeMap::new());
 
 /// A regular expression that is compiled once and shared by all topic selectors that use it. It never backtracks.
@@ -46,7 +47,8 @@ fn compile(source: &str) -> Option<Arc<Compiled>> {
 impl Drop for Compiled {
     fn drop(&mut self) {
         let mut in_use = in_use();
-        // Another thread may have compiled the same source since.
+        // Remove the entry only if it is unused: another thread may have compiled the same source again, and replaced
+        // it.
         if in_use.get(self.0.as_str()).is_some_and(|known| known.strong_count() == 0) {
             in_use.remove(self.0.as_str());
         }

@@ -50,7 +50,7 @@ impl Syntax {
         512 + 2 * text.len() + compiled
     }
 
-    /// Parses a match type of Mercure 1.x, which has no templates.
+    /// Parses the name that Mercure 1.x gives to a syntax (its "match type"). That version has no URI templates.
     pub(crate) fn from_match_type(name: &str) -> Option<Self> {
         match name {
             "exact" => Some(Self::Exact),
@@ -211,8 +211,8 @@ impl Matcher {
     }
 }
 
-/// Returns the pattern's path up to its first group. A trailing slash is removed, because it belongs to the group,
-/// which may be optional.
+/// Returns the pattern's path up to its first variable part. A trailing slash is removed, because it may be optional
+/// together with that part: `/a/:id?` matches `/a`.
 fn path_prefix(pattern: &UrlPattern<Regexp>) -> &str {
     let literal = pattern.pathname().split([':', '*', '(', '{', '\\']).next().unwrap_or_default();
     literal.strip_suffix('/').unwrap_or(literal)

@@ -37,7 +37,7 @@ pub(super) struct Matches<'a> {
 /// application of log entries, and any subscriber can add selectors that every update has to be tried against.
 const WORK_MAX: usize = 256 * 1024;
 
-/// The fixed cost of a wildcard, in addition to the length of the topic.
+/// The fixed cost of matching one wildcard, in the units of `WORK_MAX`. The topic's length is added to it.
 const WILDCARD_BASE_WORK: usize = 32;
 
 impl SelectorIndex {
@@ -98,7 +98,8 @@ impl SelectorIndex {
         Matches { found: found.into_values().collect(), undecided }
     }
 
-    /// Returns the selectors that are stored under one of the topic's literals. Only these can match it.
+    /// Returns the selectors that are indexed by text that the topic contains, such as a prefix or a word. No other
+    /// selector can match the topic.
     pub(super) fn candidates(&self, topic: &Topic<'_>) -> impl Iterator<Item = &(Selector, FilterIds)> + use<'_> {
         let path = if self.path_prefix_lengths.is_empty() { None } else { topic.path() };
         let words = topic.words().map(Literal::Word);

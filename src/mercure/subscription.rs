@@ -12,7 +12,7 @@ use crate::domain::{JsonText, MemberData};
 /// The JSON-LD context of documents in Mercure 0.x.
 const CONTEXT: &str = "https://mercure.rocks/";
 
-/// All but the unreserved characters of RFC 3986.
+/// The characters that are percent-encoded in a subscription's path: all but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// One topic selector of one stream. Stored as the data of a presence member.
@@ -157,7 +157,8 @@ impl SubscriptionsPath {
         Some((segments.next()?, segments.next()))
     }
 
-    /// The protocol version of the subscriptions at this path. In version 1, a match type precedes the selector.
+    /// The protocol version of the subscriptions at this path. In version 1, the path has an extra segment before the
+    /// selector, which names the selector's syntax (its "match type").
     fn version(&self) -> Option<ProtocolVersion> {
         match self.0.as_slice() {
             [] => None,

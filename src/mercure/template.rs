@@ -47,7 +47,7 @@ impl Template {
             return false;
         }
 
-        // The offsets up to which the parts so far can match, in order.
+        // The offsets in `text` at which a match of the expressions and literals so far can end, in ascending order.
         let mut ends = vec![0];
         for (expression, literal) in &self.rest {
             ends = expression.ends(text, &ends);
@@ -106,7 +106,8 @@ impl Expression {
                 break;
             }
 
-            // The separator counts after consuming one byte (`step`), or a three-byte `escape`.
+            // `step` is the number of separators used once the next byte is consumed, and `escape` the number once a
+            // `%XX` escape is consumed. Each is `None` if the expansion can't continue in that way.
             let (step, escape) = match text.get(at..).unwrap_or_default() {
                 [byte, ..] if is_start && self.first == Some(*byte) => (Some(0), None),
                 [b'%', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => (None, here),

@@ -12,10 +12,12 @@ use super::{PATH, words};
 /// Maximum length of a topic or a topic selector.
 pub(super) const TEXT_BYTES_MAX: usize = 4096;
 
-/// Control and format characters: the latter are invisible, and let one topic look like another.
+/// Matches Unicode control and format characters. They are forbidden in topics, since invisible characters let one
+/// topic look like another.
 static INVISIBLE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\p{Cc}\p{Cf}]").expect("a regular expression"));
 
-/// Placeholder base URL for resolving the path of a relative topic, which is the same for every hub.
+/// A placeholder base URL for resolving relative topics. All hubs have the same path, so the resolved path doesn't
+/// depend on the real host.
 static ANY_HUB: LazyLock<HubUrl> = LazyLock::new(|| HubUrl::parse("http://hub.invalid").expect("a URL"));
 
 /// Whether a topic or a selector may have this text.
@@ -88,7 +90,9 @@ impl<'a> Topic<'a> {
         self.resolved().map(Url::path)
     }
 
-    /// The URLs to match. A relative topic resolves against the hub, and also matches any-host patterns without a port.
+    /// Returns the URLs to try a URL pattern against. An absolute topic has one. A relative topic is resolved against
+    /// the hub's URL `base`, and also against the portless `ANY_HUB`, so that a pattern with a wildcard host and no
+    /// port matches even if the hub has a port.
     pub(super) fn urls(&self, base: &Url) -> impl Iterator<Item = Url> {
         let is_relative = self.resolved().is_some_and(|url| url.host() == ANY_HUB.base.host());
         let url_at_hub = if is_relative { base.join(self.text).ok() } else { None };

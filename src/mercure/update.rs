@@ -143,8 +143,8 @@ impl Update {
         };
         let mut message = NewMessage::new(value, headers(&self.envelope), self.kind.clone(), Some(key));
 
-        // Add the publisher after the fingerprint is computed, so that a retry matches what an older release has
-        // stored.
+        // Add the `publisher` header only after `NewMessage::new` has computed the idempotency fingerprint. Older
+        // releases don't set that header, and a retry must have the same fingerprint as a message that they stored.
         if publisher.is_some() {
             message.headers = headers(&Envelope { publisher, ..self.envelope.clone() });
         }

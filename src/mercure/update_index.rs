@@ -7,8 +7,8 @@ use super::selector::Literal;
 use super::{Envelope, Selector, StreamFilter};
 use crate::domain::{Position, lookup_hash};
 
-/// The maximum number of words by which an update is indexed, which bounds its memory. An update with more words is a
-/// candidate for every pattern.
+/// The maximum number of words from an update's topics that are indexed, which bounds the memory per update. A search
+/// for any pattern returns the updates with more words as possible matches.
 const WORDS_MAX: usize = 64;
 
 /// The maximum number of candidates that one search returns.
@@ -69,8 +69,9 @@ impl UpdateIndex {
         positions.filter_map(|position| self.update(position)).take(CANDIDATES_MAX).collect()
     }
 
-    /// Returns the next updates after `after`, and up to `upto`, that may pass a filter. This is a leapfrog join of the
-    /// subscribed and the readable selectors, since either side may be the more selective one.
+    /// Returns the next updates after `after`, and up to `upto`, that may pass a filter. The search alternately skips
+    /// to the next update that the stream subscribes to, and to the next that it may read (a leapfrog join), since
+    /// either condition may rule out most updates.
     pub(crate) fn candidates(&self, filter: &StreamFilter, after: Position, upto: Position) -> Candidates {
         let [mut subscribed, mut readable] = filter
             .selectors()
@@ -94,7 +95,8 @@ impl UpdateIndex {
         Candidates { updates, searched: upto.min(Position::new(from.get() - 1)), lookups }
     }
 
-    /// Advances `heads` to `from`, and returns a lower bound for the next position that any of their selectors matches.
+    /// Recomputes each selector's next possible match in `heads` if it lies before `from`. Returns a lower bound for
+    /// the next position that any of the selectors matches.
     fn advance_heads(&self, heads: &mut Heads<'_>, from: Position, lookups: &mut usize) -> Position {
         for (selector, head) in heads.iter_mut().filter(|(_, head)| *head < from) {
             *head = self.envelopes.range(from..).next().map_or(NEVER, |(position, _)| *position);

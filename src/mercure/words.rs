@@ -48,11 +48,13 @@ pub(super) fn outline_of_url_pattern(component: &str) -> String {
         }
     }
 
-    // A slash before a group belongs to it, and the group may be optional.
+    // In a URL pattern such as `/a/:id?`, the slash before a variable part is optional together with that part. Replace
+    // both with one placeholder.
     outline.replace(&format!("/{ANY}"), &DELIMITED.to_string())
 }
 
-/// Skips the rest of a name, of a regular expression, or of a group in braces.
+/// Advances `letters` past the variable part of a URL pattern that begins with `first`: `:name`, `(regexp)` or
+/// `{group}`.
 fn skip_group(first: char, letters: &mut Peekable<Chars<'_>>) {
     if first == ':' {
         while letters.next_if(|next| !is_delimiter(*next) || matches!(next, '_' | '$')).is_some() {}
