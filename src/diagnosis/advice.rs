@@ -1,4 +1,4 @@
-//! The headline and the fix of each verdict.
+//! The texts that operators see for each verdict: a one-line summary, and advice on what to do.
 
 use super::{Cause, Outcome, Verdict};
 

@@ -21,7 +21,8 @@ pub(super) struct Evidence<'a> {
     streams: Vec<Stream<'a>>,
 }
 
-/// Something that kept the user from reading the topic: an ended stream, a narrowed stream or a refused request.
+/// Something that kept the user from reading the topic: a stream ended, a token allowed only some of a stream's topics,
+/// or a request was refused.
 struct Obstacle {
     time: Timestamp,
     /// Whether this still explains the missing message. It doesn't if the user has since moved on to other topics.
@@ -54,7 +55,8 @@ impl<'a> Evidence<'a> {
         let written = self.streams.iter().filter_map(|stream| stream.written(self.message));
         let best = written.max_by_key(|verdict| verdict.outcome == Outcome::Sent)?;
 
-        // A write can succeed on a connection that is already lost, so a gap on another stream casts doubt on it.
+        // A socket write can succeed although the connection is already lost. If another stream has reported the
+        // message as a gap, the client may therefore never have received it.
         if let Some(gap) = self.gap() {
             return Some(Verdict::unknown(gap.cause, format!("{}, but for another stream, {}", best.text, gap.text)));
         }
@@ -163,8 +165,8 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// Returns a verdict if a stream of the topic started after the message. Streams that resume it won't get the
-    /// message either.
+    /// Returns a verdict if a stream of the topic started after the message's position. Reconnecting won't deliver the
+    /// message either, since the client's cursor is already past it.
     fn late_start(&self) -> Option<Verdict> {
         let stream = self.streams_with_topic().find(|stream| stream.starts_after(self.message))?;
         let verdict = Verdict::not_sent(Cause::SubscribedLater, format!("{stream} began after the message"));
@@ -172,8 +174,8 @@ impl<'a> Evidence<'a> {
         Some(verdict.with_sentence(describe_latest(earlier)))
     }
 
-    /// Explains why the user wasn't reading the topic: with the latest obstacle that still applies, or else with the
-    /// other topics that they asked for.
+    /// Explains why the user wasn't reading the topic. The verdict names the latest `Obstacle` that still applies, or
+    /// else lists the other topics that the user asked for.
     fn not_subscribed(&self) -> Option<Verdict> {
         let latest = self.obstacles().filter(|obstacle| obstacle.still_applies).max_by_key(|obstacle| obstacle.time);
         match latest {
@@ -215,7 +217,8 @@ impl<'a> Evidence<'a> {
             | EndReason::Stopping => Cause::Away,
         };
 
-        // Refused requests count as asking for other topics, since a token usually doesn't allow a misspelt name.
+        // A refused request also shows that the user came back for other topics. A misspelt topic usually appears only
+        // as a refusal, since the token doesn't allow it.
         let has_tried_others =
             cause == Cause::Away && self.refusals_for_other_topics().any(|(time, _)| time >= end.time);
         let has_moved_on = has_tried_others || self.current_streams_without_topic().next().is_some();
@@ -262,8 +265,8 @@ impl<'a> Evidence<'a> {
             RefusalReason::NotServing | RefusalReason::Other(_) => Cause::Refused,
         };
 
-        // A client may drop a forbidden topic and reconnect, so the refusal applies for as long as its token lacks the
-        // topic.
+        // After a refusal, a client may reconnect without the forbidden topic. The refusal then still explains the
+        // missing message, for as long as the user's token doesn't allow the topic.
         let is_still_forbidden = cause == Cause::Forbidden && self.may_read() == Some(false);
         let still_applies = is_still_forbidden || !self.has_other_stream_after(time);
         let text = format!("node {node} rejected a {} at {}, because {reason}", refusal.request(), Time(time));

@@ -70,14 +70,16 @@ impl UserHistory {
         (user.records.iter().map(|(_, record)| record.clone()).collect(), user.horizon)
     }
 
-    /// If `poll` continues an earlier series of polls, returns the stream id of that series.
+    /// If `poll` resumes where the user's earlier polls ended, returns the stream id under which those polls are
+    /// recorded.
     pub(crate) fn series_before(&self, id: &UserId, poll: &Coverage) -> Option<u64> {
         let is_continued =
             |event: &&Event| matches!(event, Event::Ended { coverage, .. } if coverage.is_continued_by(poll));
         self.users.get(id)?.records.iter().map(|(_, record)| &record.event).rfind(is_continued)?.stream()
     }
 
-    /// Stores a user. A user without records is dropped instead, and their horizon is merged into the shared one.
+    /// Stores a user's history. An empty history is dropped instead, and `self.horizon` advances to show that records
+    /// up to that user's horizon may be missing.
     fn insert(&mut self, id: UserId, mut user: User) {
         let Some((oldest, _)) = user.records.first() else {
             self.horizon = self.horizon.after_dropping(user.horizon.time().unwrap_or_default());
@@ -103,8 +105,8 @@ impl User {
         Self { records: Vec::new(), bytes: USER_OVERHEAD_BYTES + id.as_str().len(), horizon }
     }
 
-    /// Appends a record. A refusal is merged with an equal earlier refusal, and a poll with the previous poll of its
-    /// series.
+    /// Appends a record. To save space, a refused request is merged with an equal earlier one, and a poll with the poll
+    /// that it continues.
     fn push(&mut self, number: u64, mut record: Record) {
         if let Event::Refused { refusal, count, first } = &mut record.event {
             let is_equal = |old: &Record| matches!(&old.event, Event::Refused { refusal: old, .. } if old == refusal);

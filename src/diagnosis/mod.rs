@@ -1,13 +1,14 @@
 //! Why a user did or didn't get a message. There is no I/O and no clock here.
 //!
-//! Each node keeps a [`UserHistory`] of [`Record`]s. Nothing is recorded for a message: a stream sends its topics in the
-//! cluster's one order, so a few positions, its [`Coverage`], say which messages it has sent. To answer an operator, one node
-//! collects a [`NodeReport`] from each, and [`Question::verdict`] compares them with the message's position. A
-//! publish that was refused has no position, so nodes also keep their [`RefusedPublishes`].
+//! Each node keeps a [`UserHistory`] of [`Record`]s. Individual messages are not recorded: a stream sends messages in
+//! order of position, so a range of positions, its [`Coverage`], shows which ones it has sent. To answer an operator,
+//! one node collects a [`NodeReport`] from every node, and [`Question::verdict`] compares the reports with the
+//! message's position. A refused publish has no position, so nodes also keep their [`RefusedPublishes`].
 //!
 //! Invariants:
 //! - A record holds no token, no address, and nothing of a message but its position.
-//! - "Sent" needs a stream that has written the message. "Not sent" needs records of all nodes that reach back to it.
+//! - The verdict "sent" requires a stream that has written the message. "Not sent" requires that every node's records
+//!   reach back to the time when the message was published.
 //!
 //! Nodes exchange reports in postcard, which is not self-describing. Changing the types therefore requires a new RPC,
 //! or a section that is appended to the existing ones, like [`TopicReport`].

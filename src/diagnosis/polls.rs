@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use super::{Coverage, Event};
 
-/// The stream ids that denote a series of polls. Ordinary ids never get this high. Unlike a new field, a reserved range
-/// keeps the records readable for older nodes.
+/// The range of stream ids that mark a record as a series of merged polls. Ordinary ids never get this high. A new
+/// field would be a simpler marker, but older nodes couldn't decode it.
 pub(crate) const POLL_SERIES: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 impl Event {
@@ -33,7 +33,8 @@ impl Event {
 }
 
 impl Coverage {
-    /// Whether this is a series of polls that has ended where another poll begins.
+    /// Whether `self` covers a series of polls that `poll` continues: `poll` reads the same topics, and starts at the
+    /// position where the series stopped.
     pub(super) fn is_continued_by(&self, poll: &Self) -> bool {
         POLL_SERIES.contains(&self.stream) && self.reads == poll.reads && poll.after == Some(self.written)
     }

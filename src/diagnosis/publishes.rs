@@ -41,7 +41,8 @@ pub(crate) struct RefusedPublish {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Source {
     Request,
-    /// A request that proves little: its sender was not authenticated, or its message may have been stored after all.
+    /// A request whose refusal doesn't prove that the application's message is missing: the sender was not
+    /// authenticated, or the message may have been stored after all.
     Doubtful,
     Outbox,
 }

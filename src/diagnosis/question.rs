@@ -9,7 +9,7 @@ use crate::domain::{Cursor, NodeId, Position, Timestamp, TopicName};
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) lookup: Lookup,
-    /// The end of the topic, if the operator has named only a topic and no message.
+    /// The position of the topic's newest message. Set only if the operator has named a topic but no message.
     pub(crate) newest: Option<Newest>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum Lookup {
     NoSuchMessage,
     /// The message is no longer retained, so its topic is unknown.
     TopicForgotten,
-    /// The node has found nothing, and can't tell whether it lags behind.
+    /// The node hasn't found the message, but may lag behind the cluster, so the message may still exist.
     OutOfDate,
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum Premise {
     Newest(Cursor),
 }
 
-/// The end of a topic, as known to the node that answers the question.
+/// The position of a topic's newest message as the answering node knows it, and whether a newer message may exist.
 #[derive(Clone, Debug)]
 pub(crate) struct Newest {
     pub(crate) topic: TopicName,
@@ -127,8 +127,9 @@ impl Lookup {
 }
 
 impl Newest {
-    /// Returns a verdict if a publish was refused after the newest message. Positions prove that order. If the refusing
-    /// node lagged behind, only timestamps suggest it, and the outcome is "unknown".
+    /// Returns a verdict if a publish was refused after the topic's newest message was stored. That order is certain if
+    /// the refusing node had already applied the message. Otherwise, only timestamps suggest it, and the outcome is
+    /// "unknown".
     fn refusal(&self, message: Option<&Published>, reports: &Reports) -> Option<Verdict> {
         let is_later = |(_, refused): &(NodeId, &RefusedPublish)| {
             refused.after >= self.position || message.is_some_and(|message| refused.time > message.not_before)
@@ -159,7 +160,7 @@ impl Newest {
         ))
     }
 
-    /// Why there may be a newer message.
+    /// Returns a reason why a message newer than `self.position` may exist, if there is one.
     fn doubt(&self) -> Option<&'static str> {
         if !self.is_current {
             Some("this node can't reach a leader, so it may lack a newer message")

@@ -55,7 +55,8 @@ pub(crate) struct Coverage {
     /// The position after which the stream started, or `None` until that is known.
     pub(crate) after: Option<Position>,
     pub(crate) written: Position,
-    /// The last position of the socket write in progress. Equals `written` if there is none.
+    /// The position of the last message that is being written to the socket. Equals `written` if no write is in
+    /// progress.
     pub(crate) writing: Position,
     /// Up to this position, the stream has omitted messages that were no longer retained.
     pub(crate) holes_until: Position,
@@ -225,7 +226,8 @@ impl fmt::Display for RefusalReason {
     }
 }
 
-/// A time in a sentence: RFC 3339 in whole seconds, which the console finds and converts to local time.
+/// Formats a time for the texts that operators read, as RFC 3339 in whole seconds. The web console recognizes this
+/// format in a text, and converts it to local time.
 pub(super) struct Time(pub(super) Timestamp);
 
 impl fmt::Display for Time {

@@ -1,4 +1,4 @@
-//! What one node knows about a user, and how far back that reaches.
+//! What one node knows about a user, and how far back in time its records are complete.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,8 @@ pub(crate) struct TopicReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OpenCoverage {
     pub(crate) coverage: Coverage,
-    /// Whether the stream reads the topic in question. The list in `coverage` may be truncated, and not show that.
+    /// Whether the stream reads the topic that the operator asks about. `coverage` can't always tell, since its list of
+    /// topics may be truncated.
     pub(crate) has_topic: bool,
     pub(crate) is_stalled: bool,
 }

@@ -8,8 +8,8 @@ use super::report::answered;
 use super::{Cause, Coverage, EndReason, Event, Loss, NodeReport, Published, Record, Reports, Verdict};
 use crate::domain::{NodeId, Timestamp, TopicName};
 
-/// A stream counts as replaced if another one opens within this time of its end. An `EventSource` that has lost its
-/// connection waits longer before it reconnects.
+/// If another stream opens within this time of a stream's end, the client is assumed to have replaced the stream on
+/// purpose. After a lost connection, an `EventSource` waits longer than this before it reconnects.
 const REPLACED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The time within which a client that is told to reconnect does so, even if its first attempt fails.
@@ -94,8 +94,8 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// The verdict for a Mercure stream whose position is before the update. Such a stream advances past updates that
-    /// it doesn't match only with its next write, so a mismatch is the likely cause.
+    /// The verdict for a Mercure stream whose recorded position is before the update. That position advances only when
+    /// the stream writes something, so the update probably didn't match the stream's selectors or token.
     pub(super) fn unmatched(&self) -> Verdict {
         let text = format!("the selectors or the token of {self} don't match the update, unless it lagged behind");
         Verdict::not_sent(Cause::Unmatched, text)
@@ -105,7 +105,8 @@ impl<'a> Stream<'a> {
         self.coverage.after.is_some_and(|after| after >= message.position)
     }
 
-    /// Whether this stream looks like a reconnect of `earlier` after the message was published. Records don't identify clients.
+    /// Whether this stream looks like a reconnect of `earlier` after the message was published. This is a guess from
+    /// topics and times, since the records don't show which of a user's clients opened a stream.
     pub(super) fn may_resume(&self, earlier: &Self, message: &Published) -> bool {
         let opened_later = self.coverage.opened >= earlier.coverage.opened.max(message.not_before);
         self.has_topic == Some(true) && earlier.end.is_some() && opened_later

@@ -75,7 +75,7 @@ fn numbered(reports: impl IntoIterator<Item = NodeReport>) -> Vec<(NodeId, Optio
     (1..).map(NodeId::new).zip(reports.into_iter().map(Some)).collect()
 }
 
-/// The verdict on [`message`], if one node has these records, and another one these open streams.
+/// Returns the verdict on [`message`] in a cluster where one node reports `records`, and another the `open` streams.
 fn with_present(records: impl Into<Vec<Record>>, open: impl IntoIterator<Item = Coverage>) -> Verdict {
     by_id(message()).verdict(&numbered([report(records, []), report([], open)]), None)
 }
@@ -338,7 +338,7 @@ fn a_busy_user_loses_their_own_records_and_not_those_of_others() {
 
 #[test]
 fn a_full_history_drops_the_oldest_records_whoever_they_belong_to() {
-    // User 0 has every fourth record, and each of the others has one.
+    // Every fourth record belongs to user 0. Each of the other records belongs to a different user.
     let owner = |time: u64| if time.is_multiple_of(4) { 0 } else { time };
     let mut history = UserHistory::new(USER_BYTES_MAX, at(0));
     (1..1_000).for_each(|time| history.add(&user(owner(time)), refused(time, time)));

@@ -6,7 +6,7 @@ use std::fmt;
 pub(crate) struct Verdict {
     pub(crate) outcome: Outcome,
     pub(crate) cause: Cause,
-    /// The evidence, as text that follows the outcome and a colon. It has no final full stop.
+    /// The evidence for the verdict, worded to follow a prefix such as "Not sent: ". It has no final full stop.
     pub(super) text: String,
 }
 
