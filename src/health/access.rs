@@ -1,7 +1,7 @@
 //! Notices nodes whose access settings differ, so that one of them accepts a request that another one rejects.
 //!
-//! Each node compares the settings itself, and doesn't send the finding to its peers: older releases would treat it as a
-//! warning.
+//! Each node compares the settings itself, and doesn't send the finding to its peers. The finding is only informational
+//! (status `ok`), but older releases would treat it as a warning.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,7 +38,8 @@ impl fmt::Debug for AccessSettings {
     }
 }
 
-/// Names one pair of nodes for each kind of difference. The status is `ok`, since some clusters differ on purpose.
+/// Returns a finding if the nodes' access settings differ, with one pair of nodes as an example of each difference. Its
+/// status is `ok`, since some clusters are configured that way on purpose.
 pub(super) fn finding(observations: &Observations) -> Option<Finding> {
     let differences = [
         find_pair(observations, |one, other| !one.requires_credentials && other.requires_credentials)

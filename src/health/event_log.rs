@@ -12,7 +12,8 @@ use crate::domain::Timestamp;
 
 const EVENTS_MAX: usize = 200;
 
-/// Consecutive updates that must contain a finding before it becomes an event. Filters out a single late reply.
+/// The number of consecutive health checks that must report a finding before it is logged as an event. A single late
+/// reply from a node thus causes no event.
 const DEBOUNCE: u32 = 2;
 
 /// The longer debounce for a missing leader, which leaves time to finish an election or to detect which nodes are down.
@@ -138,7 +139,8 @@ impl EventLog {
                 return false;
             }
 
-            // A finding that is masked by a worse one is not resolved.
+            // A finding may vanish only because its node now has a worse problem, as when a lagging node goes down.
+            // Don't report such a finding as resolved.
             let is_masked = node.is_some_and(|node| match code {
                 FindingCode::NodeLagging | FindingCode::NodePartitioned => {
                     !(health.writable && node.is_available() && node.has_leader_contact)
@@ -175,8 +177,8 @@ impl EventLog {
         let new = || OpenFinding { finding: finding.clone(), since: now, updates: 0, is_recorded: false };
         let open = self.open.entry(finding.key()).or_insert_with(new);
 
-        // These findings get a new event when their text changes: a node that was slow may be down now, and nodes that
-        // differ on purpose may now also differ by mistake.
+        // These findings get a new event when their text changes, since the problem may be a new one: a slow node may
+        // be down now, or an accidental difference in access settings may have joined an intended one.
         let records_changes = matches!(finding.code, FindingCode::NodeDown | FindingCode::AccessSettingsDiffer);
         if records_changes && open.finding.text != finding.text {
             open.finding = finding.clone();

@@ -9,8 +9,7 @@ use super::links::CHECK_PEER_ADDRESS;
 use super::{DownReason, Observations, ObservedNode, Severity, StartPhase};
 use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 
-/// How many days before a certificate expires the warning begins. Certificates that are renewed automatically never get
-/// this close.
+/// The health check warns about a certificate that expires in fewer than this many days.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
 /// The kind of a health warning. Later releases may add codes. `other` stands for an unknown code that a newer node has
@@ -148,7 +147,7 @@ pub(crate) struct Finding {
     pub(crate) help: String,
 }
 
-/// Identifies a finding while its text changes.
+/// A finding's code and node id, which identify it across health checks even if its text changes.
 pub(super) type Key = (FindingCode, Option<u64>);
 
 impl Finding {
@@ -273,7 +272,7 @@ impl Finding {
         Self::new(FindingCode::ClockSkew, Some(node), text, "Synchronize the clocks of all machines (NTP).")
     }
 
-    /// `None` if the certificate is not close to expiry. `setting` is the flag that names its file.
+    /// Returns a finding if a certificate has expired or expires soon. `setting` is the flag that names its file.
     pub(crate) fn certificate(node: NodeId, setting: &str, expires: Timestamp, now: Timestamp) -> Option<Self> {
         let (code, verb) = match expires.since(now) {
             Duration::ZERO => (FindingCode::CertificateExpired, "expired"),
@@ -311,7 +310,8 @@ impl Finding {
         Self::near_limit(FindingCode::MemberLimit, count, max, what, advice)
     }
 
-    /// The topic's name goes into the `cause`, which only admins can see.
+    /// Reports that a topic has the maximum number of presence members. The topic's name goes into the `cause`, which
+    /// only admins can see.
     pub(crate) fn room_full(topic: &TopicName, max: usize) -> Self {
         let text = format!("A topic has the maximum of {max} presence members. Further readers appear offline.");
         let advice = "Spread its readers over several topics, or turn its presence off and use its occupancy.";
@@ -341,8 +341,8 @@ impl Finding {
         Some(Self::new(code, None, text, advice))
     }
 
-    /// Returns a finding once half of the limit is used. It warns this early because a lower `--token-life-max`
-    /// shortens only future revocations.
+    /// Returns a finding once the number of revocations reaches half of `max`. It warns this early because lowering
+    /// `--token-life-max` helps only slowly: existing revocations keep their expiry times.
     pub(crate) fn revocation_limit(count: u64, max: u64) -> Option<Self> {
         if count < max.div_ceil(2) {
             return None;
@@ -410,8 +410,9 @@ impl Finding {
         Self { cause, ..Self::new(FindingCode::WebhookFailing, Some(node), text, advice) }
     }
 
-    /// Reports a delivery that fails even when it is sent alone: a message of `topic`, or a gap if `topic` is `None`.
-    /// Only admins see which one. Skipping it is advised only if the receiver accepts other messages.
+    /// Reports a webhook delivery that fails even when it is sent alone: a message of `topic`, or a gap if `topic` is
+    /// `None`. The id and the topic go into the `cause`, which only admins can see. The finding advises skipping the
+    /// delivery only if the receiver accepts other messages.
     pub(crate) fn webhook_stuck(
         node: NodeId,
         lag: Duration,

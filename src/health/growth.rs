@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::{FindingCode, format_bytes};
 
-/// The maximum number of names in a ranking. A name with more than `2 / COUNTED_MAX` of the total is never dropped.
+/// The maximum number of names (of users or topics) that a `Ranking` tracks. A name that accounts for more than
+/// `2 / COUNTED_MAX` of the total amount is never dropped.
 const COUNTED_MAX: usize = 256;
 
 /// The most names that a finding takes from one ranking.
@@ -24,12 +25,13 @@ pub(crate) struct Growth {
     pub(crate) topics_by_prefix: Ranking,
 }
 
-/// A Misra–Gries summary: lower bounds for the largest sums, in fixed memory.
+/// Tracks the names with the largest totals in fixed memory, with the Misra–Gries algorithm. Each stored sum is a lower
+/// bound for the name's true total.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ranking(BTreeMap<String, u64>);
 
 impl FindingCode {
-    /// Whether the cause of such a finding names the users and topics that grew most.
+    /// Whether a finding with this code lists, in its `cause`, the users and topics that have added the most data.
     pub(crate) fn is_about_growth(self) -> bool {
         matches!(self, Self::TotalLimit | Self::DiskLow | Self::PublishesRefused | Self::TopicLimit)
     }

@@ -3,7 +3,7 @@
 use super::finding::{Finding, FindingCode};
 use super::{Observations, ObservedNode};
 
-/// A node's connections that carry streams.
+/// How many of a node's connections carry streams, and how many may.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamConnections {
     pub(crate) open: u64,
@@ -16,8 +16,8 @@ impl StreamConnections {
     }
 }
 
-/// Names the node whose loss would leave the most streams without room. There is no finding for a single node, or while the limit
-/// of any node is unknown.
+/// Returns a finding if, after the loss of some node, the others would have too few free connections for its streams.
+/// There is no finding in a single-node cluster, or while the connection limit of a serving node is unknown.
 pub(super) fn finding(observations: &Observations) -> Option<Finding> {
     let serving = observations.nodes.iter().filter(|node| node.down_reason.is_none() && !node.is_draining);
     let nodes: Vec<_> =

@@ -9,13 +9,15 @@ pub(super) const CHECK_PEER_ADDRESS: &str =
     "Check its `--advertise-peer` and `--peer-listen`, and the firewalls between the nodes.";
 
 impl Finding {
-    /// `cause` has the peer address, which only operators may see.
+    /// Reports that `node` can't reach the running node `peer`. The peer address appears only in `cause`, which only
+    /// admins can see.
     pub(crate) fn peer_unreachable(node: NodeId, peer: NodeId, cause: String) -> Self {
         let text = format!("Node {peer} is running, but node {node} can't reach its peer address.");
         Self { cause: Some(cause), ..Self::new(FindingCode::PeerUnreachable, Some(node), text, CHECK_PEER_ADDRESS) }
     }
 
-    /// `blamed` is the end of the connection that more likely causes the failure.
+    /// Reports that `caller` can't open new connections to `peer`. The finding is attributed to `blamed`, whichever of
+    /// the two nodes is more likely at fault.
     pub(crate) fn new_connections_fail(blamed: NodeId, caller: NodeId, peer: NodeId, cause: &str) -> Self {
         let text =
             format!("Node {caller} can't open new connections to node {peer}, although an older one still works.");

@@ -15,7 +15,7 @@ const SAMPLES_PER_POINT: usize = 5;
 
 pub(crate) const POINT_INTERVAL: Duration = Duration::from_secs(SAMPLE_INTERVAL.as_secs() * SAMPLES_PER_POINT as u64);
 
-/// Enough points for one hour, which take about 100 kB.
+/// The number of points that the load history keeps. They cover one hour, and take about 100 kB.
 const POINTS_MAX: usize = 720;
 
 /// The number of sample intervals that the current load is averaged over. One is not enough, since consecutive samples
@@ -86,7 +86,7 @@ pub(crate) struct Point {
 pub(crate) struct LoadHistory {
     /// The samples of the last [`POINT_INTERVAL`], oldest first.
     samples: VecDeque<Sample>,
-    /// Health at each sample since the last point.
+    /// The cluster's health at each sample since the last entry was added to `points`.
     statuses: Vec<Severity>,
     points: VecDeque<Point>,
 }
@@ -139,7 +139,7 @@ impl LoadHistory {
         let nodes =
             self.samples.back().into_iter().flatten().filter(|(node, _)| only.is_none_or(|only| only == **node));
         let deltas = nodes.map(|(node, end)| {
-            // Skip samples from before a restart.
+            // A restart resets a node's counters, so skip the samples from before it, which show a higher uptime.
             let start = window().filter_map(|sample| sample.get(node)).find(|start| start.uptime_ms <= end.uptime_ms);
             CounterDelta { start: start.unwrap_or(end), end }
         });

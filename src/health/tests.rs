@@ -26,7 +26,8 @@ fn observations(nodes: &str, writable: bool) -> Observations {
     }
 }
 
-/// The events of a cluster that is in each state for some seconds.
+/// Returns the events logged while a cluster goes through `states`. Each state consists of the two arguments of
+/// `observations`, and a duration in seconds.
 fn events(states: &[(&str, bool, usize)]) -> Vec<String> {
     let mut event_log = EventLog::default();
     let seconds = states.iter().flat_map(|(nodes, writable, seconds)| vec![observations(nodes, *writable); *seconds]);
