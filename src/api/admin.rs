@@ -4,10 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::NodeId;
 
-/// The header of a backup that says how many messages it lacks, because the store is damaged.
+/// The HTTP header of a backup response that counts the messages left out because the store is damaged.
 pub(crate) const MISSING_MESSAGES: &str = "repl-missing-messages";
 
-/// The header of a backup that says whether its node had caught up with a leader: `true` or `false`. Older nodes send none.
+/// The HTTP header of a backup response that says whether the node had caught up with a leader: `true` or `false`.
+/// Older nodes don't send it.
 pub(crate) const RECENT: &str = "repl-recent";
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -26,7 +27,8 @@ pub(crate) struct RebalanceBody {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RebalancedNode {
     pub(crate) id: NodeId,
-    /// How many of its streams the node asks to move. Null if its release doesn't report that.
+    /// How many streams the node asks to reconnect to other nodes. Null if the node's release doesn't report the
+    /// number.
     pub(crate) streams: Option<u64>,
 }
 

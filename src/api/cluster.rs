@@ -137,10 +137,11 @@ impl ClusterBody {
 }
 
 impl FormatBody {
-    /// The format of new clusters. The console has the same constant.
+    /// The data format version that new clusters start with. The web console has a copy of this constant.
     const INITIAL_VERSION: u8 = 11;
 
-    /// Whether the cluster lacks guarantees that a new one has. Only then does its operator need to know the format.
+    /// Whether the data format is older than that of a new cluster, and so gives fewer guarantees. Operators need to be
+    /// told about the format only in that case.
     pub(crate) fn is_outdated(&self) -> bool {
         self.version < Self::INITIAL_VERSION
     }

@@ -1,4 +1,5 @@
-//! The results of a batch of messages. A [`LinesBody`] is a [`BatchBody`] with more fields, and `repl pub` reads it as one.
+//! The responses to batch publishes. A [`LinesBody`] has all the fields of a [`BatchBody`], so `repl pub` parses both
+//! responses as a `BatchBody`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

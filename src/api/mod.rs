@@ -5,8 +5,9 @@
 //! an older or a newer node, so responses are tolerant: unknown fields are ignored, unknown variants are kept as text
 //! ([`Open`]), and a field that a released node doesn't send is optional.
 //!
-//! Nodes use the defaults of the type parameters. A command instead reads list items (`T`) as plain JSON, to print them
-//! unchanged, and sends a `Name` as the user typed it, for the node to validate.
+//! Some bodies are generic over their list items (`T`) or topic names (`Name`). Nodes use the default types. A CLI
+//! command instead reads items as plain JSON, to print them unchanged, and sends names as the user typed them, for the
+//! node to validate.
 //!
 //! The comments on types with a schema, and on their fields, are published in the OpenAPI document.
 
