@@ -25,8 +25,8 @@ impl Input {
         Self(Source::File { is_shown: is_file_name(&path), path })
     }
 
-    /// Creates an input for each path. If one path must be hidden, all are, since they may be fragments of a secret
-    /// that contains commas.
+    /// Creates an input for each path. If one path looks like a secret, all are hidden in messages: the list may be a
+    /// single secret that was split at its commas.
     pub(crate) fn files(paths: Vec<PathBuf>) -> Vec<Self> {
         let is_shown = paths.iter().all(|path| is_file_name(path));
         paths.into_iter().map(|path| Self(Source::File { path, is_shown })).collect()
@@ -93,7 +93,7 @@ impl fmt::Debug for Input {
 /// or it or one of its parent directories exists.
 pub(crate) fn is_file_name(path: &Path) -> bool {
     const EXTENSIONS: [&str; 7] = [".pem", ".key", ".crt", ".pub", ".json", ".jwks", ".txt"];
-    // No setting takes a shorter secret.
+    // The minimum length of a secret in any setting. Shorter text can't be a valid secret.
     const SECRET_BYTES_MIN: usize = 16;
 
     let text = path.to_string_lossy();

@@ -1,7 +1,8 @@
 //! Reads user-supplied text, allowing for the quirks of editors, spreadsheets and shells.
 //!
-//! All files that people write are read here. They are UTF-8. Notepad, Excel and `PowerShell` may put a byte-order mark
-//! before it, which is not part of the text, or save UTF-16, which is refused: its bytes could pass for a secret.
+//! All files that people write are read here, and must be UTF-8. Notepad, Excel and `PowerShell` may add a byte-order
+//! mark, which is removed. They may also save UTF-16, which is refused, since its bytes would otherwise be accepted as
+//! a binary secret that differs from the intended one.
 
 mod input;
 mod pasted;
@@ -126,7 +127,7 @@ mod tests {
     fn a_byte_order_mark_is_not_part_of_a_text() {
         assert_eq!(strip_bom("\u{feff}Zoë\r\n".as_bytes()), Ok("Zoë\r\n".as_bytes()));
         assert_eq!(strip_bom(b""), Ok(&b""[..]));
-        // Only the first one is a BOM.
+        // Only the first U+FEFF is a byte-order mark. The second is part of the text.
         assert_eq!(strip_bom("\u{feff}\u{feff}".as_bytes()), Ok(BOM));
         let file = temp_file("\u{feff}a".as_bytes());
         assert_eq!((read(&file).expect("read"), read_to_string(&file).expect("read")), (b"a".to_vec(), "a".to_owned()));

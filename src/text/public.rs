@@ -1,7 +1,8 @@
 //! Detects values that are unsafe as secrets, because others know them or can guess them.
 //!
-//! A random secret must never be rejected. Each rule therefore requires a long marker, or short markers around readable
-//! text. A raw public key, such as the 32 bytes of Ed25519, can't be distinguished from a secret.
+//! A random secret must never be rejected. Each rule therefore looks for something that is very unlikely to occur by
+//! chance: a long fixed string, or delimiters around readable words. A raw public key, such as the 32 bytes of Ed25519,
+//! can't be distinguished from a secret.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -168,7 +169,8 @@ pub(super) fn is_placeholder(text: &str) -> bool {
         ("[[", "]]"),
         ("%env(", ")%"),
     ];
-    // Random secrets match these delimiters far more often, so the text between them is checked more strictly.
+    // A random secret is far more likely to begin and end with these delimiters than with `TEMPLATE_DELIMITERS`, so the
+    // text between them is checked more strictly.
     const SIMPLE_DELIMITERS: [(&str, &str); 6] =
         [("<", ">"), ("[", "]"), ("{", "}"), ("%", "%"), ("@", "@"), ("__", "__")];
 

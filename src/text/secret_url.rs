@@ -38,8 +38,9 @@ impl<T: AsRef<str>> fmt::Display for SecretUrl<T> {
         let text = self.0.as_ref();
         let (base, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
 
-        // A password may contain any character, so it can't be cut out reliably. If the `@` after it is missing, it
-        // parses as an invalid port. Show only the scheme in both cases.
+        // Show only the scheme if the URL may contain a password, which can have any character and so can't be cut out
+        // reliably. The signs of a password are an `@`, or an invalid port: `user:password` without the `@` parses as
+        // `host:port`.
         let has_bad_port = Url::parse(text) == Err(url::ParseError::InvalidPort);
         match rest.chars().next() {
             _ if text.contains('@') || has_bad_port => f.write_str(&self.only_scheme()),
