@@ -141,7 +141,8 @@ where
 
 fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
     if let Some(level) = parse_level(text) {
-        // openraft warns ten times a second while a node is down. `rpc` logs that once.
+        // Hide openraft's warnings, which repeat ten times a second while a node is down. The `rpc` module logs an
+        // unreachable node once.
         let raft = level.min(LevelFilter::ERROR);
         let libraries = level.min(LevelFilter::WARN);
         return Ok(EnvFilter::new(format!("{libraries},openraft={raft},repl={level}")));
@@ -172,7 +173,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| backtrace.to_string());
 
     error!(thread = thread::current().name(), location, backtrace, "panicked: {message}");
-    // The panic may end the process.
+    // Write the pending lines now, since the panic may end the process.
     flush();
 }
 

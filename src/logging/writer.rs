@@ -19,7 +19,7 @@ const PENDING_BYTES_MAX: usize = 1024 * 1024;
 /// Timeout of the flush at exit: the reader may have stalled.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Takes lines without blocking or failing. Cheap to clone.
+/// Queues log lines for the writer thread, without ever blocking or failing. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct LogWriter {
     shared: Arc<Shared>,
@@ -136,7 +136,7 @@ mod tests {
 
     const DEADLINE: Duration = Duration::from_secs(60);
 
-    /// An output whose reader takes one line at a time, and is gone when the receiver is dropped.
+    /// Simulates a pipe whose reader takes one line at a time. Dropping the channel's receiver closes the pipe.
     struct Pipe(SyncSender<Vec<u8>>);
 
     impl Write for Pipe {
@@ -173,7 +173,8 @@ mod tests {
     fn a_stalled_reader_loses_lines_but_blocks_nothing() {
         let (writer, lost, reader) = piped();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        // The thread has taken some of them, and waits for the reader.
+        // The buffer holds 1,024 of these lines. The writer thread takes up to 1,024 more before it blocks on the pipe,
+        // and the rest are lost.
         (0..3_000).for_each(|_| log(&writer, &line));
         let missing = lost.get();
         assert!((3_000 - 2 * 1_024..=3_000 - 1_024).contains(&missing), "{missing}");
