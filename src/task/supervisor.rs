@@ -78,8 +78,8 @@ impl Supervisor {
         })
     }
 
-    /// Wraps work so that it runs again after a panic, with backoff. This is for tasks that process external data: one bad
-    /// row or file must not stop each node in turn. `state` outlives a panic.
+    /// Wraps work so that it runs again after a panic, with backoff. This is for tasks that process external data: if a
+    /// bad row or file stopped the node, it would also stop each node that takes over. `state` is kept across restarts.
     pub(crate) fn restartable<S: Send + 'static>(
         &self,
         name: &'static str,
