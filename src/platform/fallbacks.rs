@@ -1,4 +1,4 @@
-//! What stands in for `linux.rs` on macOS. The manual pages and headers named here are Apple's.
+//! The macOS replacements for the items in `linux.rs`. The manual pages and headers named here are Apple's.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,34 +13,38 @@ use tokio::net::TcpStream;
 
 pub(crate) const IS_FOR_PRODUCTION: bool = false;
 
-/// clock_gettime(3): unlike that of Linux, it counts sleep.
+/// A clock that keeps running while the machine sleeps. On macOS, unlike Linux, `CLOCK_MONOTONIC` does: see
+/// clock_gettime(3).
 pub(crate) const CLOCK_WITH_SLEEP: ClockId = ClockId::Monotonic;
 
-/// `sys/un.h`: 104 with the terminating zero.
+/// The maximum length of a Unix socket's path. `sys/un.h` allows 104 bytes, including the terminating zero.
 pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 103;
 
-/// `OPEN_MAX`. The hard limit is infinite, but setrlimit(2) may refuse more than this, which would leave a process with 256.
+/// The highest limit on open files to ask for (`OPEN_MAX`). Although the hard limit is infinite, setrlimit(2) may
+/// refuse a higher value, which would leave the process with the default of 256.
 pub(crate) const DESCRIPTORS_MAX: u64 = 10_240;
 
-/// Answers as a file system that can't do it. rustix offers `F_PREALLOCATE` only together with a change of the length.
+/// Always fails, like a file system that can't preallocate blocks. macOS has `F_PREALLOCATE`, but rustix offers it only
+/// in a call that also changes the file's length.
 pub(crate) fn reserve_blocks(_file: &File, _offset: u64, _bytes: u64) -> Result<(), Errno> {
     Err(Errno::OPNOTSUPP)
 }
 
-/// Answers as a file system that can't do it. The blocks are freed with the whole file.
+/// Always fails, like a file system that can't punch holes. The blocks stay allocated until the file is deleted.
 pub(crate) fn punch_hole(_file: &File, _bytes: &Range<u64>) -> Result<(), Errno> {
     Err(Errno::OPNOTSUPP)
 }
 
-/// A scrub may read the cache, and so finds damage later.
+/// Does nothing. A scrub may therefore read from the page cache, and miss damage on the disk until a later run.
 pub(crate) fn evict_from_cache(_file: &File) {}
 
-/// Bounds the whole buffer, with what is in flight. Once that is full, the node's own timer closes a stalled connection.
+/// Limits the socket's whole send buffer, which also holds data that is sent but unacknowledged. The timeout is
+/// ignored: once the buffer is full, the node's own timer closes a stalled connection.
 pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, _timeout: Duration) -> io::Result<()> {
     SockRef::from(socket).set_send_buffer_size(unsent_bytes_max as usize)
 }
 
-/// A stalled connection shows only once its buffer is full.
+/// Reports no peers. On macOS, the node notices a stalled connection only once its send buffer is full.
 pub(crate) fn stalled_peers(_peers: Vec<std::net::SocketAddr>, _timeout: Duration) -> Vec<std::net::SocketAddr> {
     Vec::new()
 }

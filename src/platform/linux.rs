@@ -1,4 +1,4 @@
-//! The calls and limits of Linux.
+//! The system calls and limits that are specific to Linux.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -20,10 +20,10 @@ pub(crate) const IS_FOR_PRODUCTION: bool = true;
 /// A monotonic clock that goes on while the machine sleeps.
 pub(crate) const CLOCK_WITH_SLEEP: ClockId = ClockId::Boottime;
 
-/// unix(7): 108 with the terminating zero.
+/// The maximum length of a Unix socket's path. unix(7) allows 108 bytes, including the terminating zero.
 pub(crate) const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// The most descriptors that a process may ask for, whatever its hard limit is.
+/// The highest limit on open files to ask for. Linux needs no cap other than the process's hard limit.
 pub(crate) const DESCRIPTORS_MAX: u64 = u64::MAX;
 
 /// Allocates disk blocks for a file, without changing its length.
@@ -36,7 +36,7 @@ pub(crate) fn punch_hole(file: &File, bytes: &Range<u64>) -> Result<(), Errno> {
     fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, bytes.start, bytes.end - bytes.start)
 }
 
-/// Makes the next reads of a file come from the disk, if the kernel agrees.
+/// Asks the kernel to drop a file from the page cache, so that the next reads come from the disk.
 pub(crate) fn evict_from_cache(file: &File) {
     let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
@@ -48,10 +48,11 @@ pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, timeou
     socket.set_tcp_user_timeout(Some(timeout))
 }
 
-/// Those of these peers that take no data: the kernel is sending it again, or their window is closed. It waits while one has
-/// yet to acknowledge something, but no longer than `timeout`, which also bounds the reading of a long table.
+/// Returns the `peers` whose TCP connections have stalled: the kernel is retransmitting, or the peer's receive window
+/// is closed. Polls the kernel's connection tables until each peer has stalled or acknowledged all data. Gives up after
+/// `timeout`, even in the middle of a table.
 ///
-/// `TCP_INFO` would need `unsafe`, and a service may not be allowed to use netlink.
+/// The tables are read from `/proc`, since `TCP_INFO` would need `unsafe`, and a sandbox may forbid netlink.
 #[expect(clippy::disallowed_methods, reason = "the kernel has no event for an acknowledgement")]
 pub(crate) fn stalled_peers(mut peers: Vec<net::SocketAddr>, timeout: Duration) -> Vec<net::SocketAddr> {
     const PAUSE: Duration = Duration::from_millis(50);
@@ -73,7 +74,8 @@ pub(crate) fn stalled_peers(mut peers: Vec<net::SocketAddr>, timeout: Duration) 
     }
 }
 
-/// The peer of a connection with unacknowledged data, and whether it has stalled. The kernel's `proc_net_tcp.rst` has the columns.
+/// Parses a line of `/proc/self/net/tcp` or `tcp6` into the peer's address and whether the connection has stalled.
+/// Returns `None` if no data is unacknowledged. The kernel's `proc_net_tcp.rst` describes the columns.
 fn sending(line: &str) -> Option<((IpAddr, u16), bool)> {
     const ZERO_WINDOW_TIMER: &str = "04:";
     let mut columns = line.split_ascii_whitespace();

@@ -20,7 +20,8 @@ pub(crate) use self::cpu_time::{process_cpu_time, thread_cpu_time};
 pub(crate) use self::system::*;
 pub(crate) use self::writeback::{SyncingWriter, Unsynced};
 
-/// Where to put temporary files, among them a socket at a relative path as long as this one: `/tmp`, if `TMPDIR` leaves no room.
+/// Returns a directory for temporary files in which the relative path `socket` fits the length limit for Unix socket
+/// paths: `TMPDIR` if it is short enough, and otherwise `/tmp`.
 pub(crate) fn temp_dir_for_socket(socket: &str) -> PathBuf {
     let preferred = env::temp_dir();
     if preferred.join(socket).as_os_str().len() <= SOCKET_PATH_BYTES_MAX { preferred } else { PathBuf::from("/tmp") }
