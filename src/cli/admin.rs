@@ -23,7 +23,7 @@ use super::progress::{self, Progress};
 use crate::api::admin::{MISSING_MESSAGES, RECENT};
 use crate::api::cluster::ClusterBody;
 
-/// Longer than a node takes to give up on a request and say so.
+/// How long to wait for a response. It exceeds the node's own timeout, so that the node's error arrives first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// If the data of two nodes differs, the search for the first difference takes up to a minute.

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, Command, value_parser};
 use crate::auth::{TOKEN_BYTES_MAX, TokenError};
 use crate::text::{self, Input};
 
-/// Allows for quotes around a token, and whitespace after it.
+/// The size limit for a token on standard input, with room for quotes and trailing whitespace.
 const TOKEN_INPUT_BYTES_MAX: usize = TOKEN_BYTES_MAX + 4096;
 
 /// A command that only groups subcommands.
@@ -17,17 +17,17 @@ pub(super) fn command_group(name: &'static str, about: &'static str) -> Command 
     Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
 }
 
-/// `--name`
+/// A flag without a value: `--name`.
 pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).help(help).action(ArgAction::SetTrue)
 }
 
-/// `--name VALUE`
+/// An option with a value: `--name VALUE`.
 pub(super) fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(value).help(help)
 }
 
-/// `--name FILE`
+/// An option whose value is a path: `--name FILE`.
 pub(super) fn file(name: &'static str, help: &'static str) -> Arg {
     option(name, "FILE", help).value_parser(value_parser!(PathBuf))
 }
@@ -37,7 +37,7 @@ pub(super) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
     read_input(&Input::file(path))
 }
 
-/// As [`read_file`], also from a variable.
+/// As [`read_file`], but the input may also be an environment variable.
 pub(super) fn read_input(input: &Input) -> anyhow::Result<Vec<u8>> {
     input.read_non_empty().with_context(|| format!("can't read {input}"))
 }

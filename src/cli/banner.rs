@@ -34,8 +34,8 @@ pub fn banner(started: &StartupReport) -> String {
     let data_dir = data_dir.display();
     let scheme = if *serves_tls { "https" } else { "http" };
     let local = format!("{scheme}://{}", reachable(started.listen));
-    // The commands below are for this machine, which may be unable to reach the advertised URL. With TLS they need it anyway,
-    // since the certificate is valid for no other host.
+    // The example commands run on this machine, which may be unable to reach the advertised URL, so they use the local
+    // address. With TLS they must use the advertised URL, since the certificate is valid for no other host.
     let example_url = if *serves_tls { url } else { &local };
 
     let remote_hint = if started.listen.ip().is_unspecified() && *url == local {

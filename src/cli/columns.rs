@@ -17,7 +17,7 @@ pub(super) fn cell(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
-/// Aligned columns on a terminal, else tabs for programs.
+/// Formats a table: with aligned columns on a terminal, and otherwise separated by tabs for other programs to read.
 pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     if io::stdout().is_terminal() { aligned(rows) } else { tabbed(rows) }
 }

@@ -125,14 +125,15 @@ pub(super) fn command() -> Command {
 /// Parses the command line.
 pub(super) fn parse(arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
     let mut command = command();
-    // clap's own way to shorten `-h` would also change the layout of `--help`, and make that much longer.
+    // `-h` gets a shorter template. clap's built-in support for separate short and long help isn't used, because it
+    // would switch `--help` to a much longer layout.
     if arguments.iter().any(|argument| argument == "-h") {
         command = command.help_template(format!("{HELP_INTRODUCTION}\n{SHORT_HELP}"));
     }
     command.try_get_matches_from(arguments)
 }
 
-/// Commands that start a server in other programs.
+/// Subcommands that start a server in other programs. Users who try one are told to run `repl` without a subcommand.
 const START_COMMANDS: [&str; 6] = ["run", "serve", "server", "start", "up", "daemon"];
 
 /// Options of other programs, or of other commands, and what to use instead.
@@ -286,7 +287,7 @@ mod tests {
 
     #[test]
     fn paragraphs_of_help_have_no_line_breaks() {
-        // clap wraps them to the width of the terminal.
+        // clap wraps paragraphs to the width of the terminal, so manual line breaks would leave ragged lines.
         let mut commands = vec![command()];
         while let Some(command) = commands.pop() {
             commands.extend(command.get_subcommands().cloned());

@@ -1,4 +1,4 @@
-//! Keeps users' text from controlling a terminal, a table or a shell.
+//! Escapes untrusted text, so that it can't control a terminal, break a table's layout, or inject shell commands.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal};
@@ -8,7 +8,7 @@ pub(super) fn for_stdout(text: &str) -> Cow<'_, str> {
     if io::stdout().is_terminal() { escaped(text).into() } else { text.into() }
 }
 
-/// Writes [special](is_special) characters as JSON does, so that JSON keeps its meaning.
+/// Replaces [special](is_special) characters with `\uXXXX` escapes. JSON strings in the text keep their values.
 pub(super) fn escaped(text: &str) -> String {
     escape_where(text, is_special)
 }

@@ -35,15 +35,15 @@ pub(super) fn wait() -> impl Future<Output = Option<Job>> {
     }
 }
 
-/// Whether input and errors are redirected away from the terminal, as `nohup` does. A pipe doesn't count, because task runners
-/// copy it to their terminal.
+/// Whether standard input and standard error are redirected away from the terminal, as `nohup` does. A pipe on standard
+/// error doesn't count as redirected, because task runners copy such a pipe to their own terminal.
 pub(super) fn is_detached() -> bool {
     let is_piped = fstat(io::stderr())
         .is_ok_and(|stat| matches!(FileType::from_raw_mode(stat.st_mode), FileType::Fifo | FileType::Socket));
     !io::stdin().is_terminal() && !io::stderr().is_terminal() && !is_piped
 }
 
-/// Returns `None` once the terminal is closed.
+/// Whether this process is in the terminal's foreground or background. Returns `None` once the terminal is closed.
 fn current_job(terminal: &File) -> Option<Job> {
     let foreground = tcgetpgrp(terminal).ok()?;
     Some(if foreground == getpgrp() { Job::Foreground } else { Job::Background })

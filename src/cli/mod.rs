@@ -64,7 +64,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     let is_check = arguments.get(1).is_some_and(|name| name == "check");
     let matches = match command::parse(arguments) {
         Ok(matches) => matches,
-        // Includes --help and --version, which go to standard output and succeed.
+        // clap also reports --help and --version as errors. They print to standard output, and exit with success.
         Err(error) => {
             let error = command::with_advice(without_secrets(error));
             if error.use_stderr() && is_check {
@@ -137,7 +137,8 @@ fn without_secrets(mut error: clap::Error) -> clap::Error {
 
 /// Prints a result. A broken pipe, as with `| head -1`, is not an error.
 fn print(text: &str) -> io::Result<()> {
-    // A node may still hold the stdout lock, blocked by a stalled reader.
+    // Don't lock standard output needlessly: the thread that prints a node's banner may still hold the lock, if nobody
+    // reads the output.
     if text.is_empty() {
         return Ok(());
     }

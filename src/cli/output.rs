@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::arguments::option;
 use super::exit;
 
-/// Long enough for any reader that is not stalled.
+/// How long `write_best_effort` waits for its write. Only a stalled reader makes a write take longer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a command.

@@ -31,7 +31,8 @@ pub(super) fn hand_back(command: &str, data_dir: &Path) {
     }
 }
 
-/// Works on descriptors and follows no link, so that the directory's owner can't lead root out of the directory.
+/// Recursively gives the files that root owns to `user` and `group`. It uses directory descriptors and follows no
+/// symbolic link, so that the directory's owner can't trick root into giving away files elsewhere.
 fn change_owner(directory: &File, user: Uid, group: Gid, includes: fn(&OsStr) -> bool) -> io::Result<()> {
     for entry in Dir::read_from(directory)? {
         let entry = entry?;

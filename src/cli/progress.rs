@@ -49,7 +49,7 @@ impl Progress {
         self.display.is_some()
     }
 
-    /// Says what the operation does now.
+    /// Sets the description that the progress line shows.
     pub(super) fn describe(&self, what: &str) {
         what.clone_into(&mut self.what.lock().expect(LOCK));
     }

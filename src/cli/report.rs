@@ -38,7 +38,8 @@ fn sanitized(text: &str) -> String {
     text.replace(|letter: char| escape::is_special(letter) || letter == '\t', "\u{fffd}")
 }
 
-/// Advice for a bad token signature, and for client errors, whose own messages can't refer to commands.
+/// Advice for a bad token signature or a client error. The advice is added here, because the modules that create these
+/// errors don't know the CLI's commands and options.
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
     if let Some(RefusedToken::Token(TokenError::Signature)) = error.downcast_ref() {
         return Some(

@@ -43,7 +43,8 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     let Signals { stop, reload } = signal::listen().context("can't listen for signals")?;
     let served = runtime.block_on(server.run(fan_out.handle().clone(), report, signal_or_hangup(stop), reload));
 
-    // The server has waited for everything that matters. A DNS lookup may still be running for a long time.
+    // Don't wait for remaining tasks. The server has finished its own shutdown, and a pending DNS lookup could delay
+    // the exit for a long time.
     runtime.shutdown_background();
     fan_out.shutdown_background();
     served.map_err(|error| match error.remedy(&data_dir) {
@@ -52,9 +53,11 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     })
 }
 
-/// A node outlives its terminal if it runs in the background or logs elsewhere, since it may then be meant as a service.
+/// Waits for `signal`, or until the terminal is closed while the node runs in its foreground. A node that runs in the
+/// background or logs elsewhere keeps running without its terminal, since it may be meant as a service.
 async fn signal_or_hangup(signal: impl Future<Output = ()>) {
-    // A script has no job control: its `&` leaves the node in the foreground process group, and only redirects the input.
+    // Standard input is checked to recognize `repl &` in a script. A script has no job control, so its `&` leaves the
+    // node in the foreground process group, and only redirects standard input.
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
     tokio::select! {
         () = signal => {}

@@ -11,7 +11,7 @@ use crate::platform;
 #[derive(Debug, Default)]
 pub(super) struct SystemdNotifier {
     socket: Option<UnixDatagram>,
-    /// Whether it expects watchdog pings (`WatchdogSec=`).
+    /// Whether the service manager expects watchdog pings (`WatchdogSec=`).
     watchdog: bool,
     /// The last status that was sent.
     status: String,
@@ -31,13 +31,13 @@ impl SystemdNotifier {
     /// Nothing was sent. The service manager would wait for ever.
     pub(super) fn ready(&self) -> io::Result<()> {
         self.send("READY=1")?;
-        // A service manager that hangs takes no more messages, and must not delay the node.
+        // Later sends must not block, or a service manager that stops reading its socket would stall the node.
         self.socket.as_ref().map_or(Ok(()), |socket| socket.set_nonblocking(true))
     }
 
     /// Sends a watchdog ping, and the status if it has changed.
     pub(super) fn report(&mut self, status: String) {
-        // A lost ping is followed by another one a second later. A lost status only matters to people.
+        // Send errors are ignored: the next ping follows a second later, and the status is only informational.
         if self.watchdog {
             let _ = self.send("WATCHDOG=1");
         }

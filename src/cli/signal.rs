@@ -11,7 +11,8 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
 
-/// Set by the launcher of the npm package. Ctrl-C reaches npm, the launcher and this process, and the first two pass it on.
+/// The environment variable by which the npm package's launcher says that signals may arrive more than once. Ctrl-C
+/// reaches this process directly, and npm and the launcher also forward it.
 const FORWARDED_VARIABLE: &str = "SIGNALS_FORWARDED";
 
 /// For this long after a signal, further signals count as forwarded copies of it, and are ignored.

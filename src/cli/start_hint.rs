@@ -6,8 +6,8 @@ use super::command;
 use super::escape::shell_word;
 use crate::config::{CONFIG, Config};
 
-/// `repl` with the settings that this command was given. The node needs them too: without its `--config` it would start with
-/// other addresses, and without TLS or tokens.
+/// The command line that starts the node, with the settings that the current command was given. They are repeated
+/// because the node needs them too: without `--config`, it would start with other addresses, and without TLS or tokens.
 pub(super) fn start_command(matches: &ArgMatches, config: &Config) -> String {
     let mut words = vec!["repl".to_owned()];
     for (setting, values) in command::flags(matches) {

@@ -183,7 +183,8 @@ fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<Si
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let mut config = Config::load_for_command(command::flags(matches), environment)?;
-    // This command serves nobody, so a placeholder secret only causes a warning.
+    // A node refuses a placeholder secret, such as one copied from an example. This command accepts no connections, so
+    // it only warns.
     config.insecure = true;
     for warning in config.secret_warnings() {
         report::notice("token", &format!("warning: {warning}"));

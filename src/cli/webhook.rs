@@ -59,7 +59,8 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let before = skip(&admin, &stuck)?;
     ensure!(before.stuck.as_ref() == Some(&stuck), "nothing was skipped, because {what} no longer fails");
 
-    // The skip of a gap can't be confirmed, because the saved cursor may already have the gap's id.
+    // A skip is confirmed when the webhook's saved cursor reaches the skipped id. That doesn't work for a gap (which
+    // has no `topic`), because the saved cursor may equal the gap's id even before the skip.
     let can_confirm = stuck.topic.is_some() && before.saved.is_some();
     let text = if can_confirm && wait_until_skip_is_saved(&admin, &stuck, before) {
         format!("skipped {what}\n")

@@ -92,7 +92,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             warn_of(report);
             Ok(String::new().into())
         }
-        // Replacing /dev/null with a file would break it for everybody.
+        // Saving renames a new file over the path, which would destroy a device such as /dev/null.
         "save" if file.exists() && !file.is_file() => {
             bail!(UsageError::new(format!(
                 "{path} is not a regular file: choose another name, or - for standard output"
@@ -176,7 +176,7 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
         Ok((backup, kept_warning))
     })();
     if written.is_err() {
-        // The first error is the one to report.
+        // A failed cleanup is ignored, so that it doesn't hide why the backup failed.
         let _ = fs::remove_file(&unfinished);
     }
     written

@@ -1,4 +1,4 @@
-//! Keeps a new backup from destroying a better one with the same name.
+//! Keeps a new backup from overwriting a file that may have data which the new backup lacks.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -8,11 +8,11 @@ use anyhow::{Context, bail};
 use super::BackupReport;
 use crate::server::{BackupOrigin, BackupSummary};
 
-/// What to do if the existing file is a backup of a later state of the same cluster.
+/// What to do if the existing file is a newer backup than the one being saved, whichever cluster it is from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfNewer {
     Keep,
-    /// Overwrite the file, as `--force-stale` asks.
+    /// Ignore that the file is newer (`--force-stale`). A backup of another cluster is still kept under a new name.
     Replace,
 }
 
@@ -55,7 +55,8 @@ impl NewBackup {
             return Ok(Some("may be a backup of another cluster"));
         }
 
-        // A node whose volume was rolled back keeps its cluster id, and has the current time after its first write.
+        // Times alone don't reveal a node whose disk was rolled back: after one write, its backup has the current time
+        // and the same cluster id, but may have fewer writes than the existing file.
         let has_more_writes = old.entry > new.entry || old.position > new.position;
         if (is_newer || has_more_writes) && if_newer == IfNewer::Keep {
             return Ok(Some("is a backup of a later state"));
@@ -71,7 +72,8 @@ fn keep(file: &Path) -> io::Result<PathBuf> {
         let mut kept = file.to_owned();
         kept.as_mut_os_string().push(format!(".kept-{number}"));
         if kept.symlink_metadata().is_err() {
-            // With a link, the original name never stops existing. Some file systems have no links.
+            // A hard link keeps the file at its original name until the new backup replaces it. Renaming is the
+            // fallback for file systems without hard links.
             fs::hard_link(file, &kept).or_else(|_| fs::rename(file, &kept))?;
             return Ok(kept);
         }

@@ -25,7 +25,7 @@ fn rows(cluster: &ClusterBody) -> Vec<[String; HEADINGS.len()]> {
             role(node),
             state(node),
             cell(node.lag),
-            // A node that doesn't respond has no lag. Its number of connections is then out of date, and is left out.
+            // `lag` is `None` if the node doesn't respond. Its connection count is then out of date, and is left out.
             cell(node.lag.and(Some(node.connections))),
             cell(Some(&node.version)),
             cell(Some(&node.client_url)),

@@ -76,7 +76,7 @@ impl Contexts {
 
         let holds_tokens = contexts.contexts.values().any(|context| context.token.is_some());
         if holds_tokens && fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o077 != 0) {
-            // Happens if the file was written by hand.
+            // This program creates the file with mode 0600, but a file that was written by hand may be less private.
             let _ = writeln!(
                 io::stderr(),
                 "repl: other users can read the tokens in {0}: run chmod 600 {0}",
@@ -91,7 +91,7 @@ impl Contexts {
     /// # Errors
     /// The file can't be read or written, or `change` fails. The file then stays as it was.
     pub(super) fn change<T>(path: &Path, change: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
-        // The file may be a link, for example to a repository of configuration files.
+        // Resolve a symbolic link, as into a dotfiles repository, so that its target is replaced and the link stays.
         let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let write_failed = || format!("can't write {}", path.display());
         let _locked = lock(path).with_context(write_failed)?;
@@ -103,7 +103,7 @@ impl Contexts {
 
     fn replace(&self, path: &Path) -> anyhow::Result<()> {
         let directory = directory(path)?;
-        // Temporary files are private from the beginning.
+        // `NamedTempFile` creates the file with mode 0600, so other users can never read the tokens.
         let mut file = NamedTempFile::new_in(directory)?;
         file.write_all(toml::to_string(self)?.as_bytes())?;
         file.as_file().sync_all()?;
@@ -135,8 +135,8 @@ impl Contexts {
     }
 }
 
-/// Locks the contexts until the result is dropped. The lock is a separate file, since the one with the contexts is
-/// replaced.
+/// Locks the contexts until the result is dropped. The lock is on a separate file, because each change replaces the
+/// contexts file, and a lock on the old file wouldn't cover the new one.
 fn lock(path: &Path) -> anyhow::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory(path)?)?;
     let lock = File::create(path.with_extension("lock"))?;

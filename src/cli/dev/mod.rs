@@ -159,7 +159,7 @@ struct Cluster {
     options: Vec<OsString>,
     watch: Watch,
     nodes: Vec<Node>,
-    /// Number of nodes to start. They start one by one, so that their ids are their numbers.
+    /// The number of nodes to start. They start one by one, so that the cluster gives the nth node the id n.
     wanted: u16,
     events: Sender<Event>,
 }
@@ -266,7 +266,7 @@ impl Cluster {
 
 fn print_line(text: &str) {
     let mut out = io::stdout().lock();
-    // Standard output may be closed.
+    // Write errors are ignored, since standard output may be closed.
     let _ = writeln!(out, "{}", super::escape::escaped(text));
     if !out.is_terminal() {
         let _ = out.flush();

@@ -17,7 +17,7 @@ use crate::api::if_readable;
 
 /// A node, running or not.
 pub(super) struct Node {
-    /// Counted from 1. Also the node's id.
+    /// The node's number in the order of starting, from 1. It is also the node's id in the cluster.
     pub(super) number: u16,
     /// Options in addition to its addresses and its directory.
     pub(super) options: Vec<OsString>,
@@ -58,7 +58,7 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // So that Ctrl-C only reaches this process, which then stops all nodes.
+            // In its own process group, the node doesn't get Ctrl-C. Only `repl dev` does, and then stops all nodes.
             .process_group(0)
             .spawn()
             .with_context(|| format!("can't start node {}", self.number))?;
@@ -91,7 +91,7 @@ impl Node {
     /// Kills the process, as a crash would.
     pub(super) fn kill(&mut self) {
         if let Some(process) = &mut self.process {
-            // Fails if it has already exited.
+            // An error only means that the process has already exited.
             let _ = process.kill();
         }
     }
@@ -109,7 +109,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The data is deleted afterwards, so there is nothing to save or to hand over.
+        // A graceful shutdown is unnecessary, since the whole cluster stops and its data is deleted.
         self.kill();
         self.wait();
     }
@@ -119,7 +119,7 @@ impl Drop for Node {
 #[derive(Deserialize)]
 struct LogLine {
     level: String,
-    /// The module that has logged it.
+    /// The Rust module that logged the line.
     target: Option<String>,
     message: Option<String>,
     #[serde(default, deserialize_with = "if_readable")]

@@ -27,7 +27,7 @@ impl Watch {
 
     /// Adds the admin socket of a node.
     pub(super) fn add(&self, socket: PathBuf) {
-        // Fails only if the receiver of the events is gone.
+        // Sending fails only if the polling thread has ended, because `repl dev` is stopping.
         let _ = self.sockets.send(socket);
     }
 }

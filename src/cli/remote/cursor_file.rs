@@ -19,12 +19,13 @@ use crate::text;
 /// The pause after a write, so that a burst of messages shares an fsync.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a signal waits for a message that is being printed. Its reader may have stalled.
+/// How long to wait after SIGINT or SIGTERM for the current message to be printed. Printing can block forever if nobody
+/// reads standard output.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct CursorFile {
-    /// Absolute, and not a symbolic link, which a rename would replace.
+    /// The absolute path. Symbolic links are resolved, since saving by rename would otherwise replace the link itself.
     path: PathBuf,
     cursor: watch::Sender<Option<String>>,
 }
@@ -38,7 +39,7 @@ impl CursorFile {
         let open = || -> anyhow::Result<Self> {
             let path = fs::canonicalize(path).or_else(|_| path::absolute(path))?;
             let cursor = read(&path)?;
-            // Checks that the file can be replaced before anything is printed. Otherwise the next run would repeat it.
+            // Fail now if the cursor can't be saved. After a later failure, the next run would print messages again.
             let temporary = temporary(&path);
             File::create(&temporary).and_then(|_| fs::remove_file(&temporary)).context("can't write to its folder")?;
             Ok(Self { path, cursor: watch::Sender::new(cursor) })
@@ -55,8 +56,9 @@ impl CursorFile {
         self.cursor.send_replace(Some(cursor));
     }
 
-    /// Keeps the file up to date until `printing` ends. SIGINT and SIGTERM end the process after a last write, with the exit
-    /// code that shells expect (128 + signal). A thread of its own does both, since printing blocks this one.
+    /// Keeps the file up to date until `printing` ends. SIGINT and SIGTERM end the process after a last write, with the
+    /// exit code that shells expect (128 + signal). A separate thread writes the file and handles the signals, since
+    /// printing may block the current thread.
     pub(super) async fn keep_during(&self, printing: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let signals = {
@@ -146,7 +148,7 @@ impl Writer {
 fn read(path: &Path) -> anyhow::Result<Option<String>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        // Replacing a device would break it for everybody.
+        // Saving renames a new file over the path, which would destroy a device such as /dev/null.
         found => ensure!(found?.is_file(), "it is not a regular file"),
     }
 

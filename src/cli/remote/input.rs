@@ -62,7 +62,7 @@ pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool, skips_inval
                 Ok(bytes) if bytes.is_empty() => return,
                 Ok(bytes) => match decode_line(&bytes, number == 1) {
                     Ok(text) if text.is_empty() || !is_text && text.trim().is_empty() => continue,
-                    // UTF-16 affects the whole input, not one line.
+                    // A UTF-16 error is never skipped, since it means that the whole input has the wrong encoding.
                     Err(error) if skips_invalid && error.downcast_ref() != Some(&TextError::Utf16) => {
                         report_skipped(number, error);
                         continue;

@@ -28,7 +28,7 @@ pub(super) fn object_error(line: &str, error: &serde_json::Error) -> UsageError 
     UsageError::new(format!("the input is {what}: {}{advice}", json_error(error)))
 }
 
-/// Recognises extensions of JSON that other programs write.
+/// Advice for a syntax error at `NaN`, `Infinity` or a comment, which some programs write although JSON forbids them.
 fn syntax_advice(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     let line = text.lines().nth(error.line().checked_sub(1)?)?;
     let rest = line.get(error.column().checked_sub(1)?..)?;

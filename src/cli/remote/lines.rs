@@ -23,8 +23,8 @@ pub(super) fn separator() -> &'static str {
     if io::stdout().is_terminal() { "  " } else { "\t" }
 }
 
-/// Runs `printing`, but fails with a broken pipe as soon as the reader of standard output exits. On a quiet topic, no write would
-/// notice that.
+/// Runs `printing`, but fails with a broken pipe as soon as the reader of standard output exits. Otherwise only the
+/// next write would detect the closed pipe, and on a quiet topic that write may never come.
 pub(super) async fn until_reader_exits<T>(printing: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::select! {
         biased;

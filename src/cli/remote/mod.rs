@@ -45,7 +45,7 @@ const CODES: [u8; 4] = [exit::UNREACHABLE, exit::NOT_FOUND, exit::NOT_ALLOWED, e
 #[error("{0}")]
 pub(super) struct TimedOut(String);
 
-/// The context of a timeout that a buffering proxy has probably caused.
+/// Attached to a stream's timeout error if a buffering proxy has probably caused the timeout.
 #[derive(Debug, Error)]
 #[error("the server responds to other requests, but its stream doesn't arrive")]
 pub(super) struct HeldBack;
@@ -63,7 +63,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
                     [default: try each server once at the start, but retry a lost connection indefinitely]";
         with_common_options(command, codes).mut_arg("retry-timeout", |arg| arg.help(help))
     };
-    // Monitors have short timeouts of their own.
+    // `repl check` has a shorter default timeout, because monitoring systems kill checks that take long.
     let check = with_common_options(check::command(), check::EXIT_CODES)
         .mut_arg("retry-timeout", |arg| arg.default_value("10s").help("How long to wait for a server's response"));
 
@@ -120,7 +120,8 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
     let client = Client::new(options?)?.with_retry_callback(lines::report_retry);
     let done = block_on(Box::pin(dispatch(name, matches, &client)));
     match done {
-        // Not an error, as with `| head`. Only `pub` must report that not everything was published.
+        // A closed output, as with `| head`, is not an error. The exception is `pub`, which may have stopped before it
+        // has published all of its input.
         Err(error) if name != "pub" && lines::is_broken_pipe(&error) => Ok(String::new().into()),
         done => done.map(CommandOutput::from),
     }
@@ -147,7 +148,8 @@ async fn dispatch(name: &str, matches: &ArgMatches, client: &Client) -> anyhow::
     }
 }
 
-/// Runs a command on this thread. Without the trait object, tokio's `block_on` would compile the command three times.
+/// Runs a command on this thread. The future is boxed to keep the binary small: tokio's generic `block_on` would
+/// otherwise compile the command's code three times.
 fn block_on<T>(command: LocalBoxFuture<'_, anyhow::Result<T>>) -> anyhow::Result<T> {
     Builder::new_current_thread().enable_all().build()?.block_on(command)
 }

@@ -128,7 +128,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
                     subscription.set_query(vec![target.clone(), ("after", cursor), ("presenceVersions", version)]);
                 }
             }
-            // This command's connection is lost; not a user who is away.
+            // `Away` means that this command has lost its connection. It says nothing about a user's presence.
             Event::Away(error) => connection.lost(error),
             // Events about messages and topics only show that the connection works.
             Event::Message(_) | Event::Ready | Event::Gap(..) | Event::Deleted(_) | Event::Ended(_) => {

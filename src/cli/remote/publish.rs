@@ -182,7 +182,8 @@ async fn publish_one(
     }
     let (Message { id, .. }, stored) = result?;
 
-    // A file name is valid text. Refusing it would make a script's success depend on its working directory.
+    // If the value names a file, the user probably meant `--file`. This is only a notice, since an error would make a
+    // script's success depend on which files are in its working directory.
     if let Some(name) = value.filter(|value| Path::new(value).is_file()).map(|name| shell_word(name)) {
         notice("pub", &format!("published the file name {name} itself: to publish the contents, use `--file {name}`"));
     }
@@ -280,7 +281,8 @@ pub(super) async fn publish(
             );
         }
 
-        // If an intermediary rejects a batch, it is split until only its first line is left.
+        // A proxy's rejection names no line. But `send_batch` shrinks a rejected non-atomic batch until only the first
+        // line is left, so that line is the one to report.
         let first = if error.is_foreign() && atomic == Atomic::No { batch.first() } else { None };
         let line = error.line().and_then(|line| batch.get(line.checked_sub(1)?)).or(first);
         let Some((number, text)) = line else { return anyhow!(error) };

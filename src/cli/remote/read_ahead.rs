@@ -17,7 +17,7 @@ pub(super) struct Sender<T> {
 
 pub(super) struct Receiver<T>(mpsc::Receiver<(T, OwnedSemaphorePermit)>);
 
-/// Must be called within a runtime.
+/// Creates the queue. Must be called within a tokio runtime.
 pub(super) fn channel<T>() -> (Sender<T>, Receiver<T>) {
     let (items, receiver) = mpsc::channel(ITEMS_MAX);
     let free_bytes = Arc::new(Semaphore::new(BYTES_MAX as usize));

@@ -91,7 +91,7 @@ pub(super) fn of_policy(policy: &PolicyBody) -> String {
     describe(*retention, *end_after_seconds, *expire_after_seconds, end_permission.as_ref(), presence_log.as_deref())
 }
 
-/// Settings in the units that the options take.
+/// Formats settings for a table, with sizes and durations written as the command-line options accept them.
 fn describe(
     retention: RetentionBody,
     end_after_seconds: Option<u32>,
@@ -132,7 +132,7 @@ const SIZES: [(&str, u64); 7] = [
 /// Units of `--max-age`.
 const TIMES: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
 
-/// A number in the largest unit of which it is a multiple, so that it can be used for the option.
+/// Formats a number in the largest unit that divides it exactly, such as `16MiB`, so that nothing is lost to rounding.
 fn in_units(number: u64, units: &[(&str, u64)]) -> String {
     let unit = units.iter().find(|(_, size)| number.is_multiple_of(*size) && number >= *size).or(units.last());
     unit.map_or_else(|| number.to_string(), |(name, size)| format!("{}{name}", number / size))
@@ -142,7 +142,7 @@ fn size(text: &str) -> anyhow::Result<Size> {
     config::size(text).context("is not a number of bytes, such as 65536, 64KiB or 16MiB")
 }
 
-/// How long a topic may go without a publish.
+/// Parses the value of `--expire-after` or `--end-after`: a duration of at least a second, or `never`.
 fn expiry(text: &str) -> anyhow::Result<Expiry> {
     if text == "never" {
         return Ok(Expiry::Never);

@@ -144,7 +144,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
     let mut is_done = false;
     while !is_done {
         let Step { event, cursor } = subscription.next_step().await?;
-        // `Away`: the connection is lost.
+        // Every step except `Away`, which reports a lost connection, shows that the connection works.
         if !matches!(event, Some(Event::Away(_))) {
             connection.connected();
         }
@@ -186,13 +186,15 @@ fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorF
     let cursor = file.and_then(CursorFile::cursor);
     let tail = matches.get_one::<u64>("tail").copied();
 
-    // This reads the latest messages once, so it doesn't matter which of them were published after the command began.
+    // `--tail` with `--exit-at-ready` prints the latest messages and exits. It needs no `Start`, since it doesn't have
+    // to deliver every message that was published while it was connecting.
     if let Some(length) = tail
         && matches.get_flag("exit-at-ready")
     {
         query.push(("tail", length.to_string()));
         let mut subscription = client.subscribe(query).starting(cursor, None);
-        // The limit drops messages, and a saved cursor must never move past a message that wasn't printed.
+        // `limit_tail` may drop messages, so it isn't used with a cursor file: the saved cursor must never move past a
+        // message that wasn't printed.
         if file.is_none() {
             subscription.limit_tail(length);
         }

@@ -53,7 +53,7 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool)
     parser.feed(b"\n", |_, _| ());
     match parser.take_unknown() {
         unknown if unknown.is_empty() && (has_events || is_within_event) => progress.finish(is_within_event),
-        // If `curl` can't connect, the reader of its pipe sees only an empty input.
+        // An empty input counts as a failure, since it is all that `curl … | repl pub` gets if curl can't connect.
         unknown if unknown.is_empty() => Err("the input has no events".to_owned()),
         unknown if has_events => Err(no_event(&unknown)),
         unknown if is_from_ollama(&unknown) => {
@@ -84,7 +84,7 @@ fn no_event(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The values, and how the topic ends.
+    /// Returns the data of the events that would be published, followed by the error or by "complete".
     fn check(input: &str) -> String {
         let mut sent = Vec::new();
         let result = read(input.as_bytes(), |event| {

@@ -25,7 +25,7 @@ use crate::client::sse::SseEvent;
 use crate::client::{Atomic, Client, ClientError};
 use crate::domain::Part;
 
-/// How much of a failure's cause the topic's readers get.
+/// The maximum length of the error text in a topic's final message.
 const CAUSE_CHARS_MAX: usize = 1_000;
 
 const LOST: &str = "this answer is lost: the topic holds that of another writer";
@@ -104,7 +104,7 @@ struct Writer<'a> {
 struct Outgoing {
     piece: u64,
     key: String,
-    /// The message with its key.
+    /// The message as a line of JSON, including its idempotency key.
     json: String,
     /// The original event, in case it has to be split. `None` for a part, and for the message that ends the topic.
     event: Option<SseEvent>,
@@ -129,7 +129,7 @@ impl Writer<'_> {
         self.pieces += 1;
     }
 
-    /// The parts of a piece that is too large. `None` if parts wouldn't help.
+    /// Splits an oversized event into parts that fit the server's size limit. `None` if splitting wouldn't help.
     async fn split(&self, Outgoing { piece, key, json, event }: &Outgoing) -> Option<Vec<Outgoing>> {
         let SseEvent { kind, data } = event.as_ref()?;
         let limit = self.client.message_bytes_max(self.route, json.len().min(MESSAGE_BYTES_MAX + 1)).await;
@@ -142,7 +142,8 @@ impl Writer<'_> {
 
     /// Ends the topic. With a `cause`, it ends as failed.
     async fn end(&mut self, cause: Option<&str>) -> anyhow::Result<()> {
-        // Messages without a response may be stored. Only sending them again shows which key is next.
+        // The final message needs the first unused idempotency key. Unconfirmed messages may or may not be stored, so
+        // they are sent again to find out which keys are used.
         if let Err(error) = self.flush().await
             && refusal_code(&error).is_none()
         {
@@ -235,7 +236,8 @@ impl Outgoing {
     }
 }
 
-/// The code of a refusal. After any other error, the batch may be stored.
+/// The error code of a 4xx response, which means that the batch was refused. `None` for any other error, after which
+/// the batch may have been stored.
 fn refusal_code(error: &anyhow::Error) -> Option<&str> {
     let Some(ClientError::Problem { status, code, .. }) = error.downcast_ref() else { return None };
     status.is_client_error().then_some(code)

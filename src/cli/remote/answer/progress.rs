@@ -133,7 +133,8 @@ struct Choice {
 
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Whether the source is a provider, whose errors are final. The AI SDK and applications may go on after theirs.
+    /// Whether the events come directly from an LLM provider, so that an error event fails the answer. Streams of
+    /// Vercel's AI SDK or of an application may continue after an error.
     is_provider: bool,
     /// Whether an event has opened the answer, and none has closed it yet.
     is_open: bool,
@@ -226,7 +227,8 @@ impl Progress {
         causes.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
-    /// Opens or closes the answer. `json_type` is the type in the event's data, and `kind` falls back to its SSE type.
+    /// Records whether an event begins or finishes the answer. `json_type` is the type in the event's JSON data. `kind`
+    /// is the same, or the SSE event type if the data has no type.
     fn follow_type(&mut self, json_type: Option<&str>, kind: &str, is_done: bool) {
         let is_before_step = kind == "file" || BEFORE_STEP.iter().any(|beginning| kind.starts_with(beginning));
         self.has_started = json_type == Some("start") || self.has_started && is_before_step;

@@ -57,7 +57,7 @@ pub(super) struct Thresholds {
     pub(super) down_warning: u64,
     pub(super) down_critical: u64,
     pub(super) nodes: u64,
-    /// Minimum time until a certificate expires.
+    /// A certificate that expires in fewer days than this causes a warning.
     pub(super) certificate_days: u64,
     /// Findings of the cluster to ignore, since this command applies its own thresholds to them.
     pub(super) overridden: Vec<FindingCode>,

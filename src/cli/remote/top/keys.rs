@@ -15,7 +15,7 @@ pub(super) enum Key {
     Previous,
 }
 
-/// Parses keys from bytes. Arrow keys send three.
+/// Parses key presses from a terminal's input. An arrow key arrives as an escape sequence of three bytes.
 #[derive(Debug, Default)]
 struct Keyboard {
     /// How many bytes of the current escape sequence have arrived.

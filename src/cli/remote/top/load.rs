@@ -113,7 +113,7 @@ impl Load {
                 health: state(node),
                 since_contact_ms: node.silent_ms,
                 lag: node.lag,
-                // A node that doesn't respond has no lag. Its other figures are then out of date, and are left out.
+                // `lag` is `None` if the node doesn't respond. Its other figures are then stale, and are left out.
                 cpu: node.lag.and(node.cpu),
                 connections: node.lag.and(Some(node.connections)),
                 rate: node.lag.and(rate),
@@ -138,7 +138,7 @@ impl Load {
         };
         let mut topics: Vec<Topic> = self.now.topics.iter().map(topic).collect();
 
-        // They arrive sorted by name, which the stable sort keeps for equal values.
+        // The server sends topics sorted by name. The sorts below are stable, so ties stay in that order.
         match sort {
             Sort::Rate => topics.sort_by(|a, b| b.rate.unwrap_or_default().total_cmp(&a.rate.unwrap_or_default())),
             Sort::Messages => topics.sort_by_key(|topic| std::cmp::Reverse(topic.messages)),

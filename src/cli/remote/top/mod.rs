@@ -56,7 +56,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         return Ok(output::choose(matches, &document, || render::text(&load, sort, topics_max)));
     }
 
-    // Dropped last, so that the shell doesn't receive keys pressed on this screen.
+    // Raw mode ends only after the screen is closed, so that the shell doesn't receive keys meant for `repl top`.
     let raw = RawMode::enter_with_all_keys();
     let screen = Screen::enter().context("can't write to the terminal")?;
     let result = LiveScreen { client, screen, load: None, view: View::default(), notice_left: 0 }.run().await;

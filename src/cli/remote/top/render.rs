@@ -19,7 +19,7 @@ pub(super) struct View {
     pub(super) sort: Sort,
     /// Number of topics scrolled off the top.
     pub(super) scroll_offset: usize,
-    /// A recent change of the connection.
+    /// A message about the connection, such as "connection lost". It replaces the help in the bottom line.
     pub(super) notice: Option<String>,
     pub(super) server: String,
 }
