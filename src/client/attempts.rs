@@ -23,7 +23,8 @@ pub(super) struct Attempts<'a> {
     request_bytes: usize,
     /// How many attempts got no response in time.
     timeouts: u32,
-    /// The server of each rejection that a probe has confirmed.
+    /// The server of each attempt that a proxy or firewall rejected, although a test request (`probe`) to the same
+    /// server reached the broker.
     rejections: Vec<Server>,
 }
 
@@ -37,7 +38,7 @@ impl<'a> Attempts<'a> {
         self.server.clone().unwrap_or_else(|| self.client.server())
     }
 
-    /// Makes an attempt, and reads its response. `parse` returns `None` for a success that can't be the broker's.
+    /// Makes an attempt, and reads its response. `parse` returns `None` if the JSON lacks the form that a node sends.
     pub(super) async fn fetch<T>(
         &mut self,
         method: Method,
@@ -79,7 +80,8 @@ impl<'a> Attempts<'a> {
         Ok(response)
     }
 
-    /// Decides what follows the latest attempt, which has failed. Probes end at the deadline.
+    /// Decides what to do after the latest attempt has failed. It may send test requests (`probe`) until `deadline`, to
+    /// find out whether the broker can be reached at all.
     pub(super) async fn decide(
         &mut self,
         error: &ClientError,
@@ -149,8 +151,8 @@ impl<'a> Attempts<'a> {
     }
 }
 
-/// How long to wait for the head of a response. A server that hangs looks like a body that is still on its way, so each timeout
-/// makes the wait longer, up to what the slowest link needs.
+/// How long to wait for the head of a response. A slow upload can't be told from a server that hangs, so each timeout
+/// quadruples the wait, up to `SILENCE_MAX` plus the time that the slowest supported link needs for the body.
 fn response_timeout(body_bytes: usize, timeouts: u32) -> Duration {
     let upload = Duration::from_secs(u64::try_from(body_bytes / SLOWEST_BYTES_PER_SECOND).unwrap_or(u64::MAX));
     SILENCE_MAX.saturating_mul(4_u32.saturating_pow(timeouts)).min(SILENCE_MAX.saturating_add(upload))

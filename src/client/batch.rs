@@ -12,7 +12,7 @@ use super::policy::{Decision, RequestKind};
 use super::retry::Retry;
 use super::{Client, ClientError, Idempotent, SILENCE_MAX, SLOWEST_BYTES_PER_SECOND};
 
-/// The highest size limit after a failure. The slowest link takes four seconds for it.
+/// After a batch has failed, the next one is limited to at most this size: four seconds on the slowest supported link.
 const SMALL_BYTES: usize = 4 * SLOWEST_BYTES_PER_SECOND;
 
 /// Whether the lines of a batch have to be stored together.
@@ -22,7 +22,7 @@ pub(crate) enum Atomic {
     No,
 }
 
-/// What a client has learnt from its batches.
+/// The state that a client keeps between batches: the current size limit, and which lines may already be stored.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Batches {
     bytes_max: Option<usize>,
@@ -63,7 +63,8 @@ impl Client {
                 Atomic::No => bytes_max.unwrap_or(usize::MAX),
             };
             let (count, body) = first_lines(lines, limit);
-            // Given the age of a retry, the node refuses lines whose idempotency keys it may have forgotten.
+            // `ageMs` is the time since these lines were first sent. The node refuses them if it may have forgotten
+            // their idempotency keys by now, since it could then store duplicates.
             let age = in_doubt.map(|in_doubt| ("ageMs", in_doubt.first_sent_at.elapsed().as_millis().to_string()));
             let with_body = |request: RequestBuilder| {
                 request.query(age.as_slice()).header(CONTENT_TYPE, "application/x-ndjson").body(body.clone())

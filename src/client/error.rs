@@ -69,7 +69,7 @@ impl ClientError {
             || matches!(self, Self::Problem { status, code, .. } if code == status.as_str())
     }
 
-    /// Whether a smaller body may get through, although nobody has said that this one is too large.
+    /// Whether the body's size may have caused this timeout or broken connection, so that a smaller body may succeed.
     pub(super) fn may_be_due_to_size(&self) -> bool {
         match self {
             Self::Timeout(_) | Self::Problem { status: StatusCode::REQUEST_TIMEOUT, .. } => true,
@@ -85,7 +85,8 @@ impl ClientError {
             || matches!(self.status(), Some(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS))
     }
 
-    /// Whether the response is a redirect, or another server's success.
+    /// Whether the address seems to belong to another website: the response is a redirect, or has a success status but
+    /// a body that no node sends.
     pub(super) fn is_other_site(&self) -> bool {
         matches!(self, Self::Garbled(_)) || self.status().is_some_and(|status| status.is_redirection())
     }

@@ -43,7 +43,7 @@ pub(super) struct Failover<'a> {
     /// When the current series of attempts began.
     since: Option<Instant>,
     backoff: FailoverBackoff,
-    /// Whether the stream or a probe has ever reached a node.
+    /// Whether the stream, or a test request after a failed attempt, has ever reached a node.
     has_connected: bool,
 }
 
@@ -86,7 +86,8 @@ impl<'a> Failover<'a> {
             None => Decision::Retry { failover: true, wait: Duration::ZERO },
         };
 
-        // A rejection is confirmed by a probe that has reached a node.
+        // `was_rejected` means that a proxy refused the stream, but a test request to the same address reached a node.
+        // The address is therefore right, which counts as having connected.
         let was_rejected = self.attempts.was_rejected();
         self.has_connected |= was_rejected;
         let keeps_server =

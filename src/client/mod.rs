@@ -56,7 +56,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// up on a write.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The slowest link that a request allows for: half of 64 kbit/s.
+/// The slowest upload speed that the timeouts allow for: half the capacity of a 64 kbit/s link.
 const SLOWEST_BYTES_PER_SECOND: usize = 4_000;
 
 /// Default deadline of a request, including retries.
@@ -82,7 +82,7 @@ pub struct Client {
     token: Option<String>,
     retry_timeout: Option<Duration>,
     on_retry: fn(&ClientError),
-    /// The first one is the current server.
+    /// The known servers. Requests go to the first one, and a failover rotates the list.
     servers: Mutex<Vec<Server>>,
     contact: parking_lot::Mutex<Contact>,
     batches: parking_lot::Mutex<Batches>,
@@ -114,7 +114,7 @@ impl Client {
         // A redirect could turn a POST into a GET, whose success would be mistaken for that of the POST.
         let builder = || proxy::client().connect_timeout(CONNECT_TIMEOUT).redirect(Policy::none()).tls_info(true);
         let http = builder().tls_certs_merge(ca_certificates.clone()).build();
-        // That fails on a machine without CA certificates, which plain HTTP doesn't need.
+        // Building fails if the system has no CA certificates. Plain HTTP needs none, so try again without them.
         let http = http.or_else(|_| builder().tls_certs_only(ca_certificates).build()).map_err(ClientError::Setup)?;
 
         Ok(Self {

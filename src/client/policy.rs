@@ -11,7 +11,8 @@ const REQUEST_BYTES_SAFE: usize = 1024;
 /// same address. If it reaches the broker, the intermediary works, and objects to the original request in particular.
 const REJECTIONS_MAX: usize = 3;
 
-/// The last rejection needs this many probes, since a balancer may alternate between a router that works and one that doesn't.
+/// How many probes must reach the broker before the last rejection fails the request. One is not enough, since a load
+/// balancer may alternate between a working and a broken proxy.
 const FINAL_PROBES: usize = 2;
 
 /// Limits the `Retry-After` of an intermediary: a maintenance page may ask for hours.
@@ -32,9 +33,9 @@ pub(super) struct Situation {
     pub(super) request_bytes: usize,
     /// Whether a node has ever responded to this client.
     pub(super) has_met_broker: bool,
-    /// For each probe since this attempt, whether it reached the broker.
+    /// For each probe (a test request to the same address) since this attempt, whether it reached the broker.
     pub(super) probes: Vec<bool>,
-    /// How many earlier rejections of this request a probe has confirmed.
+    /// How often a proxy has rejected this request before, although a probe then reached the broker.
     pub(super) rejections: usize,
 }
 
@@ -100,7 +101,7 @@ mod tests {
     use crate::client::stream::Stream;
     use crate::client::{Client, Method, Options, Server};
 
-    /// See tests/retries/README.md.
+    /// A test case of the retry policy that all clients share. tests/retries/README.md describes the fields.
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
     struct Case {

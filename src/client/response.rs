@@ -10,13 +10,14 @@ use tokio::time::timeout;
 use super::{ClientError, SILENCE_MAX, Server};
 use crate::text::SecretUrl;
 
-/// More than the largest page of history.
+/// How much of a successful response is read. The largest page of a topic's history is smaller.
 const SUCCESS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// More than the largest problem document.
+/// How much of an error response is read. A node's largest error is smaller.
 const ERROR_BYTES_MAX: usize = 256 * 1024;
 
-/// The codes of docs/reference/problems.md. They identify the errors of a test double, which may have no `type`.
+/// The error codes of docs/reference/problems.md. An error without a `type` field counts as the broker's if it has one
+/// of these codes, because mock brokers in tests may omit `type`.
 const PROBLEM_CODES: &str = "\
     body-timeout busy creation-rate forbidden foreign-cursor head-too-large host-not-allowed incomplete-body \
     internal invalid-body invalid-cursor invalid-key invalid-pattern invalid-query invalid-request invalid-token \

@@ -11,7 +11,7 @@ use super::failover::FailoverBackoff;
 use super::policy::{Decision, RequestKind};
 use super::{Client, ClientError, DEFAULT_RETRY_TIMEOUT};
 
-/// How long a request is retried before that is reported.
+/// How long a request is retried before the client's `on_retry` callback reports the retries.
 const REPORT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct Retry<'a> {
@@ -74,8 +74,9 @@ impl<'a> Retry<'a> {
         let servers = if switches_server { client.next_server() } else { 1 };
         let pause = self.backoff.pause(servers).max(wait);
 
-        // A rate limit must not hide an earlier attempt that may have been stored. The caller has to learn of that
-        // attempt, and its idempotency keys could expire if the deadline were extended.
+        // If an earlier attempt may have been stored, keep its error instead of a rate-limit error, which would tell
+        // the caller that nothing was stored. This also keeps the deadline from being extended below, possibly until
+        // the attempt's idempotency keys have expired.
         let error = match self.last_error.take() {
             Some(earlier) if self.is_in_doubt && error.is_publish_rate() => earlier,
             _ => error,

@@ -1,7 +1,9 @@
-//! Pins the start of a subscription, however long its stream takes to open.
+//! Makes a subscription start at the moment when it was created, even if connecting takes a long time.
 //!
-//! A node counts "now", a duration and a tail from the arrival of the request. So the client asks for a little more, works out the
-//! cluster time of its start from the response, and skips what is older. The machine's wall clock is never used.
+//! A node interprets "now", "10 minutes ago" and "the last N messages" (a *tail*) relative to the arrival of the
+//! request, so messages that are published while the client connects could be missed. The client therefore asks for
+//! some extra history, computes its start in cluster time from the response's `Repl-Time` header, and skips older
+//! messages. The machine's wall clock is never used.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use tokio::time::Instant;
 
 use super::Event;
 
-/// How long a request may take to reach a node. If it may have taken longer, the stream is opened again.
+/// How much extra history a request asks for, to cover its way to the node. If the response takes longer than this,
+/// messages may be missing, so the stream is opened again.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// If the first request for a tail is answered within this time, its messages are delivered unfiltered. Filtering by
@@ -30,7 +33,8 @@ pub(crate) struct Start {
     margin: Duration,
     /// The estimated start in cluster time. It is never too late, and too early by at most the return trip of a response.
     time: Option<Timestamp>,
-    /// Whether `time` is final, because it marks where the tail has ended. Moving it forward would skip messages.
+    /// Whether `time` must no longer change. Set once the tail has been delivered up to `time`, and the stream is
+    /// reopened from there. Moving `time` forward would then skip messages.
     is_fixed: bool,
     requests: u64,
     requested_at: Instant,
@@ -116,7 +120,8 @@ impl Start {
 
         match event {
             Some(Event::Ready) => Verdict::Arrived,
-            // This message may have pushed other new ones out of the tail.
+            // The tail contains a message from after the start. Since a tail has only the last N messages, other new
+            // messages may be missing from it. Reopen the stream to get all messages since the start.
             Some(Event::Message(message)) if self.tail.is_some() && !is_old(&message.created_at) => {
                 self.tail = None;
                 self.is_fixed = true;
@@ -128,7 +133,8 @@ impl Start {
             // A node also replays deletions from before the start. Skipping a deletion hides no loss: if it has removed
             // messages from after the start, a gap reports that.
             Some(Event::Deleted(_)) if self.ago.is_zero() => Verdict::Skip,
-            // Only a node that is given the exact time can tell whether the loss was after the start.
+            // The request began earlier than the start, so this event may concern only older messages. Reopen the
+            // stream at the start time, so that the node reports only losses after the start.
             Some(Event::Gap(..) | Event::Deleted(_)) if self.requested_time < self.time => Verdict::Reopen,
             Some(_) => Verdict::Deliver,
         }

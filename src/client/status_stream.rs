@@ -13,7 +13,7 @@ use super::{Client, ClientError};
 
 const ROUTE: &str = "/console/feed";
 
-/// Samples arrive every second.
+/// A stream that is silent for this long counts as lost, since a node sends a sample every second.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]

@@ -57,13 +57,13 @@ pub enum Event {
     Deleted(String),
     /// A publisher has closed this topic: no more messages follow. Repeated after the subscription has reconnected.
     Ended(String),
-    /// The users in a topic, or a change, as the server sent it.
+    /// The list of a topic's presence members, or a change in presence, as the JSON that the server sent.
     Presence(Value),
     /// The connection is lost; the subscription reconnects.
     Away(Option<ClientError>),
 }
 
-/// An event, progress of the cursor, or both.
+/// One item of a subscription: an event, a new cursor to resume from, or both.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) event: Option<Event>,
@@ -288,7 +288,7 @@ fn read_event(event: &SseEvent) -> Option<Action> {
                     let mut nodes = data.get("nodes")?.as_array()?.iter().filter_map(Value::as_str);
                     return Some(Action::Move(nodes.find_map(|node| Server::parse(node).ok())));
                 }
-                // `repl.cursor`, and events of later versions.
+                // `repl.cursor` only advances the cursor. Unknown events of newer servers are treated in the same way.
                 _ => return Some(Action::Nothing),
             }
         }

@@ -12,7 +12,7 @@ use super::{Event, Step};
 #[derive(Debug, Default)]
 pub(super) struct TailLimit {
     length: u64,
-    /// The number of steps received so far. It also numbers the latest step.
+    /// How many steps (events or cursor updates) have been received. The nth step gets the number n.
     received: u64,
     /// For each topic, the numbers of the steps whose messages were passed on or are held.
     topics: HashMap<String, VecDeque<u64>>,
@@ -26,7 +26,8 @@ impl TailLimit {
         Self { length, ..Self::default() }
     }
 
-    /// Holds further steps until the stream is ready, since only then is it known which messages are the last ones.
+    /// Records that the stream has reconnected. Further steps are held back until `Event::Ready`, since only then is it
+    /// known which messages are the last ones of each topic.
     pub(super) fn resume(&mut self) {
         self.has_resumed = true;
     }
