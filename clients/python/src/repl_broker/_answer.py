@@ -39,7 +39,7 @@ FAILURE_REASONS = (
 # is in the application's own format.
 PREAMBLE = re.compile(r"(data|message|reasoning|source|text|tool)-|file\Z")
 
-# Events of the AI SDK that carry content. After an error, they show that the SDK has recovered.
+# The events of Vercel's AI SDK that carry content. If one follows an error, the SDK has recovered from the error.
 CONTENT = {"text-delta", "tool-input-available", "tool-call", "file"}
 
 # A line that looks like an SSE field. The standard tells readers to ignore fields that they don't know.
@@ -165,7 +165,7 @@ class Answer:
 
     def _take_done(self) -> None:
         self._is_open = False
-        # Some servers never send a `finish_reason`.
+        # Some servers never send a `finish_reason`. If no choice has had one, `[DONE]` finishes all choices.
         if not self._finished:
             self._unfinished.clear()
         self._finished.clear()
@@ -260,7 +260,7 @@ def _objects(value: object) -> list[dict[str, Any]]:
 
 
 def _is_set(value: object) -> bool:
-    """Whether a value is truthy in JavaScript, where that includes empty objects and lists."""
+    """Whether a value is truthy by JavaScript's rules. Unlike in Python, empty objects and lists are truthy."""
     return value not in (None, False, "")
 
 

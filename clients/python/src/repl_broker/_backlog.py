@@ -21,7 +21,7 @@ from ._sdk import without_response_body
 # The highest `--message-bytes-max` that a node can have.
 LINE_BYTES_MAX = 1024 * 1024
 
-# How much of a failure's message the topic's readers get.
+# The maximum length of the error text in a topic's final message.
 CAUSE_CHARS_MAX = 1_000
 
 
@@ -38,7 +38,8 @@ class Backlog:
     def __init__(self, codec: Codec, *, append: bool) -> None:
         self._codec = codec
         self._prefix = secrets.token_urlsafe(16) if append else "piece"
-        # Reentrant, since the garbage collector may end a pipe at any moment.
+        # The lock is reentrant, since the garbage collector may run an abandoned pipe's cleanup, which calls `close`,
+        # in a thread that already holds the lock.
         self._lock = threading.RLock()
         self._entries: deque[Entry] = deque()
         self._bytes = 0
@@ -67,12 +68,14 @@ class Backlog:
         if len(line.json.rstrip()) > LINE_BYTES_MAX:
             # If the piece is too large even to be split, fail before any of it is sent.
             text_of(message)
-            # Send a shorter placeholder. Its rejection names the node's limit, which determines the size of the parts.
+            # No node accepts this line, so send a placeholder that is just over the highest limit instead. The node's
+            # rejection states its actual limit, which the writer needs to split the piece into parts.
             entry = entry._replace(line=line_of(self._codec, NewMessage("x" * LINE_BYTES_MAX, key=key)))
 
         with self._lock:
             if not self.is_closed:
-                # An application that passes its own keys may begin at any piece, so our numbers would be wrong.
+                # An application that passes its own idempotency keys may resume in the middle of an answer. A
+                # `writerSeq` that counts from 1 would then be wrong, so none is sent.
                 if key != self._next_key:
                     self.writer_seq = None
                 self.piece_count += 1
@@ -87,8 +90,9 @@ class Backlog:
     def abandon(self, error: Exception, *, keeps_sent: bool) -> None:
         """Replaces the queued messages with a final message that reports the error.
 
-        The final message needs a key that is certainly unused. With `keeps_sent`, messages that an earlier attempt may
-        have stored therefore stay queued before it. If those include a final message, nothing changes.
+        The final message needs an unused idempotency key, so it takes the key of the first message that is dropped.
+        With `keeps_sent`, messages that were already sent are not dropped, since the broker may have stored their keys.
+        If a final message is among the kept messages, the backlog stays unchanged.
         """
         with self._lock:
             kept = list(takewhile(lambda entry: entry.line.sent, self._entries)) if keeps_sent else []
@@ -117,7 +121,7 @@ class Backlog:
             self._replace_entries(parts + list(self._entries)[1:])
 
     def copy(self) -> "Backlog":
-        """Copies a closed backlog for a writer that takes over."""
+        """Copies a closed backlog, so that a new writer can publish the rest after the pipe was interrupted."""
         copy = Backlog(self._codec, append=False)
         with self._lock:
             copy.writer_seq = self.writer_seq

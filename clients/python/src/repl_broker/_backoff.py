@@ -2,7 +2,7 @@
 
 import random
 
-# The longest wait after the first failure, and the cap up to which it doubles with each further one, in seconds.
+# The longest wait after the first failure, in seconds. It doubles with each further failure, up to `BACKOFF_MAX`.
 BACKOFF_MIN = 0.2
 BACKOFF_MAX = 15.0
 

@@ -18,13 +18,15 @@ TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
 TOKEN = re.compile(r'(?![<{\["])[!-~]*')
 JWT = re.compile(r"eyJ[\w-]*\.[\w-]+\.[\w-]*", re.ASCII)
 
-# A new token is *useless* if it is rejected like the one it replaces. It counts against the limits for this long.
+# A new token is *useless* if it is rejected like the one it replaces. Each useless token counts against the two limits
+# below for this many seconds.
 USELESS_SECONDS = 5.0
 
-# Useless tokens for one request. The second lets an application grant a missing permission, and repeat its call.
+# Token renewal is throttled for a request after this many useless tokens. The limit is 2, so that an application can
+# grant a missing permission after a failure, and get a new token when it repeats its call.
 USELESS_PER_REQUEST_MAX = 2
 
-# Useless tokens for all requests of one kind.
+# Token renewal is throttled for all requests of one kind (`Request.kind`) after this many useless tokens.
 USELESS_MAX = 4
 
 # How long a request waits for another request's token fetch, which may be stuck, before it starts its own.
@@ -40,10 +42,10 @@ MISSING_SECONDS = 4.0
 # How often the `token` function is called while the token is missing, in seconds.
 MISSING_INTERVAL = 0.5
 
-# Calls of the application belong to one burst until they pause for this many seconds.
+# A *burst* is a series of calls to the client, such as `publish`. It ends after this many seconds without a call.
 BURST_GAP = 1.0
 
-# How many calls of a burst try a failing `token` function at once, since it may have recovered.
+# How many calls of each burst skip the backoff of a failing `token` function, in case the function has recovered.
 BACKOFF_SKIPS_MAX = 2
 
 
@@ -73,7 +75,7 @@ class FetchBackoff:
         self._burst_ends_at = -math.inf
 
     def note_call(self) -> None:
-        """Records a new call of the application. The first calls of a burst skip the wait."""
+        """Records that the application has started a request. The first requests of a burst skip the backoff."""
         now = time.monotonic()
         if now > self._burst_ends_at:
             self._skips = 0
@@ -102,7 +104,10 @@ class FetchBackoff:
         failure.retry_after = self._seconds_left
 
     def note_waited(self, until: float) -> None:
-        """Ends the wait if a request has slept through it. An application's tests may freeze the clock."""
+        """Ends the backoff if a request has slept until its end, `until`.
+
+        The clock alone can't show that the backoff is over, since an application's tests may freeze the clock.
+        """
         if until == self.ends_at:
             self.ends_at = -math.inf
 
@@ -141,11 +146,11 @@ class Token:
 
     @property
     def is_missing(self) -> bool:
-        """Whether the function has returned nothing but `None` since it last returned a token."""
+        """Whether the `token` function used to return a token, but has returned only `None` since then."""
         return self._missing_since is not None
 
     def tick(self) -> int:
-        """A logical clock, which orders fetches and requests."""
+        """Returns the next value of a counter, which shows whether a token fetch began before or after a request."""
         return next(self._clock)
 
     async def get(self, seconds: float, requested_after: int = 0) -> str:
@@ -176,7 +181,11 @@ class Token:
             seconds -= SHARING_INTERVAL
 
     async def wait_while_missing(self, seconds: float, wait_max: float) -> str:
-        """Polls for a missing token for up to `wait_max`, and then returns "". Each fetch may take `seconds`."""
+        """Polls the `token` function while it returns `None`, and returns the token once there is one again.
+
+        Returns "" after `wait_max` seconds, or once the token has been missing for `MISSING_SECONDS`. Each fetch may
+        take up to `seconds`.
+        """
         deadline = time.monotonic() + wait_max
         while (since := self._missing_since) is not None:
             if time.monotonic() + MISSING_INTERVAL > min(since + MISSING_SECONDS, deadline):
@@ -195,7 +204,8 @@ class Token:
             self._discarded = latest
 
     async def _fetch_with_backoff(self, source: Callable[[], object], seconds: float) -> str:
-        # If another fetch succeeds meanwhile, a failure of this one no longer counts.
+        # A concurrent fetch that succeeds replaces `self.backoff`. A later failure of this fetch is then recorded in
+        # the old object, where it delays no request.
         current = self.backoff
         current.admit()
         try:

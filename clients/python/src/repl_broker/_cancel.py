@@ -36,7 +36,11 @@ class Step:
         return task.result()[0]
 
     async def trace(self, event: str, info: Mapping[str, Any]) -> None:
-        """httpcore's `trace` callback. It defers a cancellation while httpcore wouldn't close a new connection."""
+        """httpcore's `trace` callback. Keeps a cancellation from leaking a connection that is being set up.
+
+        httpcore doesn't close a connection if it is cancelled right after connecting or after the TLS handshake, so the
+        cancellation is deferred until the next trace event.
+        """
         self._shield_scope.shield = event.endswith(
             ("connect_tcp.complete", "unix_socket.complete", "start_tls.complete")
         )

@@ -1,4 +1,4 @@
-"""The two clients. They have the same methods, and no logic of their own: see `_io`."""
+"""`Client` and `AsyncClient`. Both are thin wrappers around the same coroutines: `_io` explains how."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
 from typing import Self, Unpack

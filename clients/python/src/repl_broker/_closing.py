@@ -32,7 +32,10 @@ class Closing:
 
     @contextmanager
     def wakes(self, wake: Callable[[], object]) -> Iterator[None]:
-        """Calls `wake` if the client is closed before or during the block. `closed` then replaces the block's error."""
+        """Calls `wake` if the client is closed before or during the `with` block.
+
+        If the block raises after the client was closed, the caller gets a `ReplError` with the code `closed` instead.
+        """
         self._waiters[wake] = os.getpid()
         try:
             if self._is_closed:

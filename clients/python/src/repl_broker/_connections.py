@@ -1,4 +1,4 @@
-"""The connections that a client's requests have used, so that closing it leaves none open and breaks no others."""
+"""Tracks a client's connections, so that closing the client closes all of them, but none of the application's own."""
 
 import socket
 from contextlib import suppress
@@ -23,13 +23,14 @@ class Connections:
         self._is_shared = is_shared
         self._streams = WeakValueDictionary[int, Any]()
         self._private_pools: dict[Pool, Pool] = {}
-        """The replacement for each of the application's HTTP/2 pools."""
+        """Maps each HTTP/2 pool of the application to the separate pool that this client uses instead."""
 
     def isolate(self, http: Http) -> Http:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
 
-        httpcore can't interrupt a read of one HTTP/2 stream. Ending a request therefore means closing its
-        connection, which must not carry the application's requests at that time. An HTTP/1.1 connection never does.
+        httpcore can't interrupt a read of one HTTP/2 stream, so aborting a request means closing its connection. On a
+        shared connection, the application's requests would fail too. HTTP/1.1 pools can be shared, since their
+        connections carry one request at a time.
         """
         return replace_http2_pools(http, self._private_pool) if self._is_shared else http
 

@@ -20,7 +20,10 @@ class Position(NamedTuple):
 
 
 class Delivered:
-    """The position of the newest delivered message. Each restore adds one, as positions across it can't be compared.
+    """The positions of the newest delivered messages.
+
+    Usually there is only one. An older position is kept too if the newest one doesn't cover it, as when a restore has
+    changed the epoch, or a disk rollback has made a node reuse cursors.
 
     It needs no lock: a position is removed only after one that covers it has been added.
     """

@@ -17,7 +17,8 @@ RETRYABLE_STATUSES = {408, 425, 429}
 # The prefix of the `type` field in the broker's problem documents.
 PROBLEM_TYPE = "urn:repl:problem:"
 
-# The codes of docs/reference/problems.md. They identify the errors of a test double, which may have no `type`.
+# The error codes of docs/reference/problems.md. An error without a `type` field counts as the broker's if it has one of
+# these codes, because mock brokers in tests may omit `type`.
 PROBLEM_CODES = re.findall(
     r"\S+",
     """
@@ -62,7 +63,7 @@ class UnavailableError(ReplError):
 
 
 def failure_of(response: httpx.Response, body: str) -> UnavailableError:
-    """The error for a response that is not a success. It is temporary until the retry policy says otherwise."""
+    """Converts an error response into an `UnavailableError`. The retry policy decides later whether it is final."""
     status = response.status_code
     problem = _problem(body)
     code = _code(status, problem)

@@ -15,10 +15,10 @@ from ._patience import Patience
 # How much of an error response is read. The broker's errors are smaller, but a proxy's error page may be endless.
 PROBLEM_BYTES_MAX = 256 * 1024
 
-# More than the largest response of the broker.
+# How much of a successful response is read. The broker's largest response is smaller.
 SUCCESS_BYTES_MAX = 64 * 1024 * 1024
 
-# The limit of both the broker and httpx.
+# The longest URL that the broker and httpx accept.
 URL_BYTES_MAX = 64 * 1024
 
 # A shorter token is not redacted from errors: it is no real secret, and could match an ordinary word.

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias, TypeVar
 import httpcore
 import httpx
 
-# This extension of a request identifies the client that has sent it.
+# The key in a request's httpx `extensions` whose value identifies the `Client` or `AsyncClient` that sent the request.
 SENDER = "repl_broker.sender"
 
 # The attributes of an httpcore pool that hold its state rather than its settings.
@@ -82,12 +82,13 @@ def remove_connections(pool: Pool, sender: int, used_streams: Container[object])
 def reset_http2_stream(response: httpx.Response) -> None:
     """Tells the server to stop sending an unfinished response, with the next frames that its connection writes.
 
-    httpcore only forgets the stream. Its data would keep arriving, and use up the connection's flow control window.
+    When a response is closed, httpcore doesn't reset its HTTP/2 stream. The server would keep sending data, and use up
+    the connection's flow control window.
     """
     if (stream_id := response.extensions.get("stream_id")) is None:
         return
 
-    # A custom transport may wrap the body in other ways.
+    # The private attributes below may be missing if a custom transport wraps the body. The reset is then skipped.
     body: Any = response.stream
     with suppress(AttributeError, KeyError):
         state = body._stream._httpcore_stream._stream._connection._h2_state

@@ -135,7 +135,7 @@ class AsyncIO:
         timeout = asyncio.timeout(None if seconds == math.inf else seconds)
 
         def expire() -> None:
-            # The work may have ended meanwhile.
+            # `reschedule` raises a `RuntimeError` if the work has already finished or timed out.
             with suppress(RuntimeError):
                 timeout.reschedule(0)
 
@@ -148,7 +148,8 @@ class AsyncIO:
         while True:
             task = asyncio.create_task(work())
             cancellation = await wait_despite_cancellation(task) or cancellation
-            # When `asyncio.run` ends, it also cancels `task`. It still waits for the caller, so the work can restart.
+            # At shutdown, `asyncio.run` cancels all tasks, including `task`. The loop keeps running until the caller's
+            # task has finished, so cancelled work can be started again.
             if not task.cancelled():
                 break
 
@@ -204,9 +205,10 @@ class BlockingIO:
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
         def trace(event: str, info: dict[str, Any]) -> None:
-            """Lets `close` end a new connection, which is tracked only from its first response on."""
+            """Lets `Client.close` shut down a new connection before its first response, when `track` takes over."""
             if event.endswith("connect_tcp.complete") and (original := info["return_value"].get_extra_info("socket")):
-                # The TLS handshake detaches the original socket. Duplicating it fails at the limit on open files.
+                # Keep a duplicate of the socket, because the TLS handshake makes the original object unusable. If the
+                # process is out of file descriptors, fall back to the original.
                 try:
                     connection = until_response.enter_context(original.dup())
                 except OSError:
@@ -253,7 +255,8 @@ class BlockingIO:
         return BackgroundThread(work)
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
-        # The work runs in a helper thread, so that this thread can stop waiting. Python starts none while it exits.
+        # The work normally runs in a helper thread, so that this thread can stop waiting at the timeout. It runs
+        # directly if there is no timeout, if Python is exiting and can't start threads, or if a helper would deadlock.
         is_unlimited = seconds > threading.TIMEOUT_MAX
         is_exiting = not threading.main_thread().is_alive()
         if is_unlimited or is_exiting or _is_in_logging_handler():

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from ._json import compact, parse
 from ._messages import Message, NewMessage
 
-# The headers that number a part, as in `2/3`, and that mark the joined text as JSON.
+# `PART_HEADER` holds a part's number and the total, as in `2/3`. `JSON_HEADER` is set if the joined text is JSON.
 PART_HEADER = "repl.part"
 JSON_HEADER = "repl.json"
 
@@ -32,7 +32,7 @@ def text_of(piece: NewMessage) -> bytes:
 
 
 def split(piece: NewMessage, message_bytes_max: int | None) -> list[NewMessage]:
-    # A part fits a message even if JSON escapes each byte as six.
+    # Divide by 6, so that a part fits in a message even if JSON turns each byte into an escape such as `\u0000`.
     size = min(PART_BYTES_MAX, (message_bytes_max - ENVELOPE_BYTES) // 6) if message_bytes_max else PART_BYTES_MAX
     texts = list(_cut(text_of(piece), size)) or [""]
 
@@ -74,7 +74,7 @@ class Joiner:
             return message
         number, count = place
 
-        # A piece is dropped unless this part is its next one, and keeps it within the size limit.
+        # The parts collected so far are discarded if this part is out of sequence, or makes the joined text too long.
         piece = self.unfinished.pop(message.topic, None)
         if number == 1:
             piece = PartialPiece(count)

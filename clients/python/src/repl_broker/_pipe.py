@@ -24,7 +24,7 @@ PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 # How many seconds an interrupted pipe waits for its writer to end the topic, and then for a replacement writer.
 INTERRUPTED_PATIENCE = 3.0
 
-# How many seconds pieces are collected for a batch. Without it, nearly every token of a model takes a request.
+# How many seconds the writer collects pieces for a batch. Otherwise nearly every LLM token would need its own request.
 LINGER = 0.03
 
 # A longer line may exceed the default message size limit, so it is sent alone.
@@ -101,7 +101,8 @@ class Writer:
         self._backlog = backlog
         self._batcher = Batcher()
         self._last_seq = 0
-        # The rejection of a message that an earlier attempt may have stored. Its replacement reuses its key.
+        # The last rejection of a message that an earlier attempt may nevertheless have stored. The writer reuses that
+        # message's idempotency key for the next one, so a key conflict then doesn't prove that there is another writer.
         self._ambiguous_refusal: RefusedError | None = None
         self.has_stored = False
         self.outcome: Outcome | None = None
@@ -137,10 +138,10 @@ class Writer:
         if (failure := self._final_error()) is not None:
             return failure
 
-        # The topic has already ended if only the acknowledgement of the final message revealed the failure.
+        # If the backlog is closed and empty, the final message is stored, so the topic has already ended.
         if self._backlog or not self._backlog.is_closed:
             self._backlog.abandon(error, keeps_sent=not _is_about_message(error))
-            # If this fails too, `endAfterSeconds` tells the readers.
+            # If this write fails too, subscribers wait until the topic's `endAfterSeconds` setting ends the topic.
             with suppress(Exception):
                 return await self._write_all(lambda: patience)
         return error
@@ -170,7 +171,7 @@ class Writer:
         return outcome if failure is None else failure
 
     def _final_error(self) -> Exception | None:
-        """The error in the final message, once all pieces before it are stored. The message itself needn't be."""
+        """The error that the final message reports, if any. Returns `None` while earlier messages are still queued."""
         # Read the error before the length, since another thread may close the backlog in between.
         error = self._backlog.error
         return error if len(self._backlog) <= 1 else None
@@ -205,7 +206,7 @@ class Writer:
 
     def _make_smaller(self, batch: list[Entry], refusal: RefusedError) -> None:
         """Halves a rejected batch, or splits a piece that is too large. Raises the refusal if neither applies."""
-        # Narrow the rejection down to one piece, so that those before it are stored however they were batched.
+        # Halve the batch until the rejected piece is alone, so that all pieces before it still get stored.
         if len(batch) > 1:
             self._batcher.refused()
             return

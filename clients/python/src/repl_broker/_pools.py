@@ -25,7 +25,8 @@ class ProcessPools:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
         self._is_shared = not close_http and not callable(self._source)
         self._http = self._source() if callable(self._source) else self._source
-        # The application may have created its httpx client before a fork or gevent's patch, and this client afterwards.
+        # An httpx client that the application passes in may date from before a fork or gevent's monkey-patching. Assume
+        # that it is as old as this package's import, so that `get` renews its pools if either has happened since.
         self._runtime = Runtime.now() if callable(self._source) else RUNTIME_AT_IMPORT
         self._is_used = False
         self.connections = Connections(is_shared=self._is_shared)
@@ -70,7 +71,10 @@ class LoopPool(NamedTuple):
     http: httpx.AsyncClient
     connections: Connections
     finalizer: AsyncGenerator[None, None]
-    """Closes the connections. An event loop has no shutdown hook, but closes async generators at its end or on drop."""
+    """A suspended generator that closes the connections when it is closed itself.
+
+    An event loop has no shutdown hook, but it closes async generators at shutdown and when they are garbage-collected.
+    """
 
 
 class LoopPools:

@@ -132,7 +132,8 @@ async def post_once(
         is_batch: Whether the caller splits the lines after a `RefusedError`.
         writer_seq: The number that a pipe gives the first line.
     """
-    # A retry states its age, so that the node can reject it if its idempotency keys may have expired.
+    # A retry sends the time since the first attempt as `ageMs`. The node rejects the retry if it may have forgotten the
+    # idempotency keys by now, since it could then store duplicates.
     ages = [sent.age for line in lines if (sent := line.sent)]
     query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
     if writer_seq:

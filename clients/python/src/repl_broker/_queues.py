@@ -56,7 +56,7 @@ class Call:
     patience: Patience
     signal: Signal
     turn: tuple[int, int] = (0, 0)
-    """The sort key within a queue: the earliest round of requests that the call can join, and then its number."""
+    """The call's sort key in its queue: its round (see `_enqueue`), and then a number that grows with each call."""
     queue: "Queue | None" = None
     is_sending: bool = False
     outcome: Outcome | None = None
@@ -113,7 +113,8 @@ class Queues:
 
     def _reset(self) -> None:
         self._process = os.getpid()
-        # Reentrant, since the garbage collector ends the calls of a closed event loop at any moment.
+        # The lock is reentrant, since the garbage collector may run the cleanup of a closed event loop's calls in a
+        # thread that already holds the lock.
         self._lock = threading.RLock()
         self._queues: dict[str, Queue] = {}
 
@@ -128,7 +129,7 @@ class Queues:
         except Exception as error:
             self._encoding_errors.update(dict.fromkeys(topics, error))
             try:
-                # Let the tasks that are ready run, and see the error.
+                # Yield to the event loop once, so that concurrent publishes find the error in `_encoding_errors`.
                 await self._session.io.sleep(0)
             finally:
                 for topic in topics:
@@ -173,8 +174,9 @@ class Queues:
 
         with self._lock:
             queues = {self._queues[topic] for topic in call.topics.keys() & self._queues.keys()}
-            # A call that has to wait joins the next round. In a merged queue, the calls that are in flight therefore
-            # come first, and all waiting calls can share one batch.
+            # Calls are sorted by *round*, a counter that grows whenever a call finishes. A call that can be sent at
+            # once gets the current round, and one that must wait gets the next. When queues are merged, calls in flight
+            # therefore sort first, and the waiting calls behind them can share one batch.
             first_round = self._round + 1 if queues else self._round
             call.turn = first_round, next(self._numbers)
 
@@ -232,7 +234,8 @@ class Queues:
             stored = await post_once(self._session, attempts, path, lines, first.patience, is_batch=len(batch) > 1)
         except RefusedError:
             attempts.made_progress()
-            # The rejection may concern just one call's topic or age, so a call fails only when it is rejected alone.
+            # One call may have caused the rejection of the whole batch, for example through a forbidden topic. So the
+            # batch is halved, and a call fails only if it is rejected when sent alone.
             if len(batch) == 1:
                 raise
             queue.batcher.refused()
@@ -253,7 +256,11 @@ class Queues:
             queue.batcher.refused()
 
     def _settle(self, call: Call, outcome: Outcome) -> None:
-        """Gives a call its outcome. After a failure, queued calls that would end its incomplete topics fail too."""
+        """Gives a call its outcome, and removes it from its queue.
+
+        If the call has failed, later calls that would end one of its topics fail too, since that topic may now lack a
+        message.
+        """
         with self._lock:
             self._round += 1
             settling = [call]

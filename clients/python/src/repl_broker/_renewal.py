@@ -1,4 +1,4 @@
-"""When a rejected request gets a new token."""
+"""Decides when a rejected request is retried with a new token."""
 
 import math
 import time
@@ -12,16 +12,19 @@ from ._io import IO
 from ._patience import Patience
 from ._retry import is_about_token, is_expiry
 
-# How many seconds a stream waits for its new token while the renewal limit is reached. Streams that wait share a fetch.
+# How many seconds a stream waits before it fetches a new token while `RenewalLimit` throttles renewals. The pause lets
+# several streams share one fetch.
 STREAM_PAUSE = 1.0
 
-# A stream that opened without its token checks at most this often whether the token is back, in seconds.
+# If a stream was opened without a token because the `token` function returned `None`, it calls the function again at
+# most once in this many seconds.
 RECHECK_INTERVAL = 5.0
 
 # A request fails at the latest when this many of its tokens were invalid.
 INVALID_TOKENS_MAX = 4
 
-# How many seconds a stream keeps asking for a token that hasn't expired. The application may still be renewing its own.
+# How many seconds a stream keeps retrying while the `token` function returns expired tokens. The application may cache
+# its token, and still be refreshing it.
 EXPIRY_GRACE = 15.0
 
 # Caps the backoff during `EXPIRY_GRACE`, so that a renewed token is noticed within this many seconds.
@@ -31,9 +34,9 @@ EXPIRY_BACKOFF_MAX = 3.2
 class Renewal:
     """Chooses the token for each attempt of one request.
 
-    The token that replaces a rejected one is requested after the rejected attempt was sent, so it has every permission
-    that was granted before the application's call. At the renewal limit, a stream waits for such a token, and any other
-    request uses the client's cached token.
+    After a rejection, the next token must come from a fetch that began after the rejected attempt was sent. Such a
+    token has every permission that was granted before the request. While `RenewalLimit` throttles fetches, a stream
+    waits for such a token, and any other request uses the client's cached token.
     """
 
     def __init__(self, io: IO, token: Token) -> None:
@@ -91,8 +94,8 @@ class Renewal:
 
         is_current = self._token.is_current(self.sent)
         if failure.code == "invalid-token":
-            # If the client has already cached another token, that one may be revoked too, or expire in transit.
-            # So more tokens are tried than after a rejection of the cached token.
+            # If the rejected token is still the cached one, at most one more token is tried. Otherwise the retry may
+            # use a token that another request has cached. That token may be invalid by now too, so more are allowed.
             self._tokens_left -= 1
             if is_current:
                 self._tokens_left = min(self._tokens_left, 1)
@@ -112,17 +115,21 @@ class Renewal:
         self._is_limited = not limit.allows(name)
         if request.kind == "stream" and is_from_broker(failure.problem):
             return True
-        # A token that another request has fetched meanwhile costs nothing.
+        # If the rejected token is no longer cached, another request is already replacing it. Sharing the replacement
+        # needs no extra fetch, so the limit doesn't apply.
         return not is_current or not self._is_limited
 
     def expiry_wait(self, failure: UnavailableError, request: Request) -> float | None:
-        """If even a stream's new token has expired, the seconds until it asks for another. `None` means giving up."""
+        """How many seconds a stream waits before it retries, after its renewed token was also rejected as expired.
+
+        Returns `None` if the request should fail instead.
+        """
         if request.kind != "stream" or not self._token.is_renewable or not is_expiry(failure):
             return None
         if not self._expiry_waits:
             self._grace_began = time.monotonic()
 
-        # An application's tests may freeze the clock.
+        # The waits are added up too, so that `EXPIRY_GRACE` runs out even if an application's tests freeze the clock.
         if max(time.monotonic() - self._grace_began, sum(self._expiry_waits)) >= EXPIRY_GRACE:
             return None
 

@@ -9,17 +9,23 @@ from ._errors import UnavailableError, is_from_broker, is_temporary
 # Every proxy accepts a request of this size. A 413 or 414 for a smaller one is treated like any other rejection.
 REQUEST_BYTES_SAFE = 1_024
 
-# A proxy's or firewall's rejection is final after this many attempts, each followed by a probe that reached the broker.
+# A request fails after a proxy or firewall has rejected it this many times. A rejection counts only if a *probe*, a
+# harmless request to the same address, then reaches the broker.
 REJECTIONS_MAX = 3
 
-# The last rejection needs this many probes, since a load balancer may alternate between a working and a broken router.
+# How many probes must reach the broker before the last rejection fails the request. One is not enough, since a load
+# balancer may alternate between a working and a broken proxy.
 FINAL_PROBES = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
     action: Literal["retry", "renew", "probe", "split", "fail"]
-    """`retry` waits for a backoff, and `renew` repeats the request at once with a new token."""
+    """What to do next.
+
+    `retry` repeats the request after a backoff, and `renew` repeats it at once with a new token. `probe` checks whether
+    another request reaches the broker. `split` sends a batch in smaller requests. `fail` gives up.
+    """
     failover: bool = False
     """Whether the client's other requests avoid the address too."""
     new_token: bool = False
@@ -57,7 +63,8 @@ def decide(
     if is_broker_error and failure.code.endswith("-full") and failure.code != "tickets-full":
         return Decision("fail")
     if status is None or status < 400 or is_temporary(status):
-        # A rate limit, the lack of a token and the end of one stream don't show that the node fails other requests.
+        # Keep using the node after a rate limit (429), a failure of the `token` function (`no-way`), or the end of a
+        # stream (`ended`). None of these shows that the node would fail other requests.
         is_node_at_fault = status != 429 and failure.code not in ("no-way", "ended")
         return Decision("retry", failover=is_node_at_fault, wait=wait)
     if is_broker_error:
@@ -89,5 +96,9 @@ def is_about_token(failure: UnavailableError) -> bool:
 
 
 def is_expiry(failure: UnavailableError) -> bool:
-    """Whether the broker says that the token has expired. Expiry has no error code, and our clock may be wrong."""
+    """Whether the broker says that the token has expired.
+
+    This checks the error's text, since expiry has no error code of its own. Checking the token's `exp` claim instead
+    would depend on this machine's clock, which may be wrong.
+    """
     return failure.code == "invalid-token" and "has expired" in failure.detail

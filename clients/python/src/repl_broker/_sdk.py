@@ -16,11 +16,12 @@ GOOGLE = ("google.genai.",)
 # Matches the name of an SDK's event class, including a generic one such as `ContentDoneEvent[T]`.
 EVENT_CLASS = re.compile(r"(Event|Chunk)\b")
 
-# The prefixes of the event names in Anthropic's Messages API and OpenAI's Responses API, and each API's first events.
+# The prefixes of the event names in Anthropic's Messages API and OpenAI's Responses API. A complete response of either
+# API begins with one of `FIRST_EVENTS`.
 ANSWER_EVENTS = ("message_", "content_block_", "response.")
 FIRST_EVENTS = {"message_start", "response.created", "response.queued"}
 
-# Google's SDK adds the response's headers, and the conversation so far, to each chunk.
+# Fields that Google's SDK adds to each chunk, and that are not published: HTTP headers and the conversation so far.
 NOT_FOR_READERS = {"sdk_http_response", "automatic_function_calling_history"}
 
 
@@ -37,13 +38,13 @@ def response_of(source: object) -> object:
 def without_response_body(error: Exception) -> Exception:
     """Replaces an SDK's HTTP error, which quotes the provider's response, with one that subscribers may see."""
     response = getattr(error, "response", error) if is_from_sdk(error) else None
-    # Google's SDK uses aiohttp if that is installed.
+    # Google's SDK may use aiohttp, whose responses have `status` instead of httpx's `status_code`.
     status = getattr(response, "status_code", None) or getattr(response, "status", None)
     return refused_by_provider(status) if isinstance(status, int) and not 200 <= status < 300 else error
 
 
 class Events:
-    """Turns the events that an SDK has parsed back into those of its provider."""
+    """Converts an SDK's event objects back into the JSON events that the LLM provider has sent."""
 
     def __init__(self, source: object) -> None:
         self._answer = Answer()

@@ -28,7 +28,8 @@ SLOWEST_LINK_BYTES_PER_SECOND = 8_000
 # After timeouts, a `token` function gets up to this many times the client's `timeout`.
 TOKEN_TIMEOUTS_MAX = 3
 
-# Shows whether requests reach the broker. Gateways often exempt health checks such as `/livez` from their rules.
+# The request that tests whether the broker can be reached through a gateway. A health check such as `/livez` would
+# prove nothing, since gateways often let those through while they block other requests.
 PROBE = Request("GET", "/cursor", headers={"Cache-Control": "no-cache"})
 
 # After these temporary failures, nothing has been stored. `no-way` means that the `token` function has failed.
@@ -77,7 +78,11 @@ class Nodes:
         return min(self._failed_at, key=self._failed_at.__getitem__)
 
     def choose_next(self, not_before: Mapping[str, float]) -> str:
-        """The node that a request can retry soonest, given its own delays. A failed node waits for `BACKOFF_MAX`."""
+        """Chooses the node for a retry. `not_before` has the earliest time at which the request may use each node.
+
+        The node with the earliest time wins. A node that has failed is ranked as if it were unavailable for
+        `BACKOFF_MAX` seconds after its failure. This affects only the choice, and doesn't delay the retry.
+        """
         return min(
             self._failed_at, key=lambda url: max(not_before.get(url, -math.inf), self._failed_at[url] + BACKOFF_MAX)
         )
@@ -102,7 +107,7 @@ class Attempts:
         self._session = session
         self._failure: UnavailableError | None = None
         self._failures = 0
-        # Doubles after each timeout, in case the link or the `token` function is merely slow.
+        # This timeout doubles whenever an attempt times out, in case the link or the `token` function is merely slow.
         self._timeout = session.timeout
         self._renewal = Renewal(session.io, session.token)
         # The earliest time at which each node may be tried again.
@@ -112,7 +117,7 @@ class Attempts:
         # The request and the retry timeout of the latest attempt.
         self._request = PROBE
         self._patience = Patience()
-        # Where an intermediary has rejected this request although a probe got through, with one entry per rejection.
+        # The URL of each attempt that a proxy or firewall rejected, although a `PROBE` to that URL reached the broker.
         self._rejections: list[str] = []
         self.had_no_effect = False
         """Whether the latest attempt has certainly changed nothing."""
@@ -125,7 +130,8 @@ class Attempts:
         if wait >= patience.left or (self._failure and not patience.allows_retries):
             raise self.failure
 
-        # A gateway's `Retry-After` is normally capped. If it has never let a request through, take it literally.
+        # `wait` caps a gateway's `Retry-After`. Still fail early if the uncapped delay exceeds the time left, no
+        # request has ever reached the broker, and the retry would go to the same address.
         is_shut_out = not self._session.has_met_broker and self._url == self._failed_url
         if self._failure and is_shut_out and self._failure.retry_after > patience.left:
             raise self._failure
@@ -214,7 +220,7 @@ class Attempts:
         self._renewal.reset()
 
     async def check_token(self) -> None:
-        """Ends the attempt of a stream that was opened as a guest, once its missing token has returned."""
+        """Makes a stream that was opened without a token reconnect, once the `token` function returns one again."""
         if await self._renewal.has_token_returned(self._session.timeout):
             raise self.error("ended", "`token` returns a token again")
 
@@ -235,7 +241,8 @@ class Attempts:
                 failure.__cause__ = error
                 await self._handle(failure)
             case TimeoutError():
-                # An earlier failure explains more than this timeout, unless it wrongly implies that nothing was stored.
+                # Report the previous attempt's failure, which says more than a timeout. But not if its code promises
+                # that nothing was stored, because the attempt that timed out may have stored the message.
                 if self.failure.code in CODES_WITHOUT_EFFECT:
                     self._failure = None
                 self._back_off(self.failure, Decision("retry", failover=True))

@@ -1,4 +1,4 @@
-"""Makes a subscription start at its first iteration, however long its stream takes to open.
+"""Makes a subscription start when the application begins to iterate over it, even if connecting takes a long time.
 
 A node interprets "now", a duration and a tail relative to the arrival of the request. So the client asks for some extra
 history (the *margin*), computes the cluster time of its first iteration from the header `Repl-Time`, and skips older
@@ -13,14 +13,15 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
-# A subscription's first request may take this many seconds, plus twice the round trip of the client's previous stream.
-# If it takes longer, the stream is opened again.
+# The margin of a subscription's first request is this many seconds, plus twice the time that the client's previous
+# stream took to open. If the response takes longer than the margin, messages may be missing, so the stream is reopened.
 MARGIN = 1.0
 
 # The largest margin of a first request, in seconds. A client's first stream uses it, as no round trip is known yet.
 MARGIN_MAX = 5.0
 
-# After this much history from before the start, another round trip is likely to cost less than the rest.
+# After skipping this many characters of messages from before the start, the client reopens the stream at the exact
+# start time. One more request is probably faster than downloading the remaining old messages.
 SKIPPED_CHARS_MAX = 32_000
 
 # Without `Repl-Time`, the margin of a repeated request is this multiple of the previous round trip.
@@ -37,7 +38,7 @@ UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 class Reopen(Exception):
-    """The stream does not begin at the start, and has to be opened again without a cursor. Nothing has failed."""
+    """Tells the subscription to reopen its stream without a cursor, to begin at the right message. Not a failure."""
 
 
 class Start:
@@ -57,10 +58,11 @@ class Start:
         """The start in cluster time, as a Unix timestamp. It may be early by a response's transit time, never late."""
         self._round_trip: float | None = None
 
-        # These describe the latest request. It is *exact* if it uses what an earlier response has shown, and so asks
-        # for no more history than necessary.
+        # When the latest request was sent.
         self._requested_at = 0.0
+        # How many seconds of extra history the latest request asked for. Infinite if it asked for a time or a tail.
         self._margin = math.inf
+        # Whether the latest request used the timing of an earlier response to ask for as little history as possible.
         self._is_exact = False
 
     @classmethod
@@ -96,20 +98,24 @@ class Start:
         self._round_trip = now - self._requested_at
         self._opened_promptly = now - self._began < TAIL_TOLERANCE
 
-        # After `check_tail` has reopened the stream, a later start could skip the message that caused the reopening.
+        # If `check_tail` has reopened the stream, `_time` must stay fixed. Moving it forward could skip the message at
+        # which the previous stream was closed.
         if self._continues_tail:
             return
 
         with suppress(KeyError, ValueError):
             bound = datetime.fromisoformat(headers["Repl-Time"]).timestamp() - (now - self._began)
-            # Each response gives a lower bound, so the highest one is the best.
+            # `bound` is too early by the response's transit time, so the latest of all bounds is the most accurate.
             self._time = max(self._time or 0, math.floor(bound * 1000) / 1000)
 
         if self._round_trip > self._margin:
             raise Reopen
 
     def check_gap(self, topics: Iterable[str]) -> None:
-        """Raises `Reopen` if the gap may lie before the start. The broker can then decide that exactly."""
+        """Records a gap's topics, or raises `Reopen` if the gap may affect only messages from before the start.
+
+        The reopened stream asks for the start time itself, so the broker no longer reports such a gap.
+        """
         if not self._is_exact and not self.has_tail:
             raise Reopen
         self._topics_with_gaps.update(topics)
@@ -131,7 +137,10 @@ class Start:
         return self._tail is not None
 
     def is_old(self, id: str, created_at: datetime) -> bool:
-        """Whether a message is from before the start. Raises `Reopen` if only the broker can tell."""
+        """Whether a message is from before the start.
+
+        Raises `Reopen` if the stream includes extra history, but the node has sent no `Repl-Time` to recognize it by.
+        """
         if is_at_or_before(id, self._old_up_to):
             return True
         if self._time is None and not self._is_exact:
@@ -146,11 +155,15 @@ class Start:
             raise Reopen
 
     def note_delivered(self) -> None:
-        """Records that the application has got an event, which a stream that skips ahead might repeat."""
+        """Records that an event was delivered. `note_skipped` then keeps the stream, as a new one might repeat it."""
         self._may_skip_ahead = False
 
     def check_tail(self, id: str, created_at: datetime) -> None:
-        """Raises `Reopen` at the first message after the start, which may have pushed others out of the tail."""
+        """Raises `Reopen` if a tail that was slow to open contains a message that was published after the start.
+
+        A tail has only the last N messages of a topic, so it may lack other messages from after the start. The reopened
+        stream asks for all messages since the start time.
+        """
         if is_at_or_before(id, self._old_up_to):
             return
 

@@ -35,13 +35,15 @@ class Subscription:
         self._after = after
         self._tail = tail
         self._start: Start | None = None
-        # What the client had delivered before the start. A lagging node may send it even after `Ready`.
+        # Marks the messages that this client had delivered before this subscription began. They are filtered out, since
+        # a lagging node may send them as if they were new, even after `Ready`.
         self._delivered_before = Delivered()
         self._topics = set(topics)
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
         self._joiner = Joiner()
-        # The newest cursor that is safe to resume from. It isn't advanced by the parts of an unfinished piece.
+        # The newest cursor that is safe to resume from. It is not advanced by the parts of a message that is still
+        # being reassembled, since resuming there would lose the earlier parts.
         self._resumable = after or ""
         # The topics whose end was already delivered. The broker repeats `repl.end` on each connection.
         self._ended: set[str] = set()
@@ -77,7 +79,8 @@ class Subscription:
                     attempts.made_progress()
                     continue
                 except httpx.ReadTimeout:
-                    # A silent stream and a quick probe indicate a buffering proxy. On a slow link, both would be slow.
+                    # If the stream has sent nothing but another request succeeds quickly, a proxy is probably buffering
+                    # the stream. On a slow link, the other request would be slow too.
                     if not has_begun and await attempts.probe(self._session.timeout / 4):
                         raise attempts.error("buffered", BUFFERED) from None
                     raise
@@ -152,11 +155,13 @@ class Subscription:
         id = event.id
         match event.type:
             case "repl.ready":
-                # Resuming from the middle of a piece would lose its first parts.
+                # While a message is being reassembled, report the last safe cursor. Resuming from the current cursor
+                # would lose the parts that have already arrived.
                 yield Ready(id=self._resumable if self._joiner.unfinished and self._resumable else id)
             case "repl.gap":
                 if data["reason"] == "epoch":
-                    # The cluster may have been rolled back. Its replay is wanted in full, and it may reuse cursors.
+                    # The cluster may have been rolled back, and may reuse old cursors for new messages. Forget the
+                    # cursors seen so far, so that no new message is mistaken for an old one.
                     self._delivered_before = Delivered()
                     self._session.acknowledged = ""
 

@@ -88,7 +88,10 @@ def _without_none(**members: object) -> dict[str, object]:
 
 
 def _unquoted(text: str) -> str:
-    """Strips quotes as a node does from an environment variable. Text with a final newline, from a file, keeps them."""
+    """Strips surrounding quotes from a key, as a node does when it reads the key from an environment variable.
+
+    A text that ends with a newline was probably read from a file, and is returned unchanged.
+    """
     if text.endswith("\n"):
         return text
 

@@ -7,7 +7,7 @@ from uuid import UUID
 Id: TypeAlias = str | int | UUID
 """The id of a user, or of anything else in an application."""
 
-# The broker's limit.
+# The longest topic name that the broker accepts.
 NAME_BYTES_MAX = 255
 
 # The characters to escape: `%` itself, the level separator, the wildcard, the start of `{sub}`, and control characters.

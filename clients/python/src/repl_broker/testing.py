@@ -16,7 +16,7 @@ __all__ = ["Broker", "start_broker"]
 START_SECONDS_MAX = 60
 POLL_SECONDS = 0.01
 
-# The status of a shell that doesn't find a program.
+# The exit status of a shell that can't find a program.
 NOT_FOUND = 127
 
 # Runs the node until standard input gets a line or closes, as it does when the test process is killed. Then it prints
