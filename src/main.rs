@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// A publish is allocated on one thread and freed on another, which causes lock contention in glibc's allocator.
+/// Uses mimalloc, because a published message is allocated on one thread and freed on another, which causes lock
+/// contention in glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

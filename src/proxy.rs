@@ -44,8 +44,9 @@ pub(crate) fn client() -> ClientBuilder {
     proxies.fold(reqwest::Client::builder().no_proxy(), ClientBuilder::proxy)
 }
 
-/// Returns a builder for a client whose requests to `url` no proxy may read: HTTPS may be tunnelled, but plain HTTP
-/// bypasses proxies. For plain HTTP, the machine needs no CA certificates.
+/// Returns a builder for a client that keeps its requests to `url` secret from proxies: HTTPS may be tunnelled through
+/// a proxy, but plain HTTP connects directly. The plain HTTP client loads no CA certificates, so it also works on a
+/// machine that has none.
 pub(crate) fn confidential_client(url: &Url) -> ClientBuilder {
     if url.scheme() == "https" { client() } else { reqwest::Client::builder().no_proxy().tls_certs_only([]) }
 }

@@ -91,7 +91,8 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         self.add(key, 1.0);
     }
 
-    /// Refunds `unused` of the tokens that were `taken` at once, up to the amount by which `taken` exceeded the burst.
+    /// Refunds up to `unused` tokens of an earlier withdrawal of `taken` tokens. Only the part of `taken` that exceeded
+    /// the burst size, and so became a debt, can be refunded.
     pub(crate) fn refund_overdraft(&self, key: &K, taken: usize, unused: usize) {
         self.add(key, (as_tokens(taken) - self.burst).clamp(0.0, as_tokens(unused)));
     }

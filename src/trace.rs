@@ -133,7 +133,7 @@ struct Recording {
 }
 
 impl Span {
-    /// The context to send to other nodes. `None` if the trace is not recorded.
+    /// The trace context to send to other nodes, or `None` if the trace is not sampled.
     #[must_use]
     pub fn context_to_propagate(&self) -> Option<TraceContext> {
         if self.context.sampled { Some(self.context) } else { None }
@@ -192,7 +192,7 @@ pub enum Kind {
     Internal,
     /// Handles a request.
     Server,
-    /// Waits for another node.
+    /// The span covers a call to another node.
     Client,
 }
 
