@@ -21,11 +21,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a transaction is retried if it can't acquire its locks.
 pub(super) const LOCKED_MAX: Duration = Duration::from_secs(10);
 
-/// The bounds of the exponential backoff between those retries. Each failed attempt adds a line to the database's log.
+/// The first pause before a transaction that couldn't acquire its locks is retried. The pause doubles up to
+/// `LOCKED_PAUSE_MAX`, because each failed attempt adds a line to the database's log.
 const LOCKED_PAUSE_MIN: Duration = Duration::from_millis(25);
 const LOCKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Under a stricter isolation, reading could make the application's transactions fail.
+/// Sets the isolation level. At a stricter level, the broker's reads could make the application's transactions fail.
 const READ_COMMITTED: &str = "set transaction isolation level read committed;";
 
 /// The lock timeout is far below `deadlock_timeout` (1 s by default), so in a deadlock with the application, the

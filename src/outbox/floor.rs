@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The floor at which a read skips no row.
+/// The lowest possible floor. A read that begins here skips no row.
 pub(super) const BOTTOM: i64 = i64::MIN;
 
-/// How often the writers are listed. Listing locks isn't free, and a read visits the dead rows of about two such intervals.
+/// How often the database is asked for the open transactions that write to the table. A shorter interval means more
+/// queries of `pg_locks`. A longer one slows reads down, since each visits the rows deleted in about two intervals.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a writer holds the floor back. Once the floor has passed a writer, each read that finds rows must be
-/// followed by a check whether that writer has ended.
+/// How long the floor stays below the ids that an open transaction may have inserted. After that, the floor may rise,
+/// but each read that finds rows must be followed by a check whether the transaction has ended.
 const WRITER_AGE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct Floor {
     rise_limit: i64,
     /// The highest id that has been read.
     highest: i64,
-    /// The value of `highest` when the writers were last listed.
+    /// The value of `highest` at the last call of `record_writers`.
     highest_at_listing: i64,
     listed_at: Option<Instant>,
     writers: BTreeMap<Writer, TrackedWriter>,
@@ -68,7 +69,7 @@ impl Floor {
         self.after
     }
 
-    /// Records a read that began at the floor. `ids` are the first and the last id that it found.
+    /// Records a read of the rows after `self.after`. `ids` are the first and the last id that the read found.
     ///
     /// Returns whether the caller must call [`Self::record_writers`] before it uses the rows.
     pub(super) fn record_read(&mut self, ids: Option<(i64, i64)>, now: Instant) -> bool {
@@ -77,7 +78,8 @@ impl Floor {
         self.after = self.after.max(self.rise_limit.min(before_first));
         self.highest = self.highest.max(ids.map_or(BOTTOM, |(_, last)| last));
 
-        // If a writer below the floor has committed, these rows must not overtake its rows.
+        // A transaction that was open may have committed rows below the floor, where this read didn't look. Those rows
+        // must be published first, so the caller has to check whether the transaction has ended.
         let has_passed_writer = self.writers.values().any(|writer| writer.ids_after < self.after);
         if has_passed_writer && ids.is_some() {
             return true;
@@ -110,8 +112,8 @@ impl Floor {
         is_read_valid
     }
 
-    /// Resets the floor if it hides `lowest`, the id of the first waiting row in the whole table. This happens when a
-    /// refused row is reset for another attempt, or when the id sequence restarts.
+    /// Makes reads begin at the start of the table again if they would skip `lowest`, the id of the first waiting row.
+    /// This happens when an operator resets a refused row for another attempt, or when the id sequence restarts.
     pub(super) fn reset_if_hiding(&mut self, lowest: i64) {
         if lowest <= self.after {
             *self = Self::new();
@@ -125,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    /// The rows that are committed, and those of each open transaction.
+    /// A model of the outbox table, with its committed rows and the uncommitted rows of each open transaction.
     #[derive(Default)]
     struct Database {
         ids: i64,

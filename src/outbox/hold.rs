@@ -42,12 +42,15 @@ pub(super) struct WebhookBackpressure {
     /// The topics of the webhook.
     topics: Selection,
     reading: watch::Receiver<Reading>,
-    /// Only waiting for the webhook counts against the budgets: an outage of the database doesn't.
+    /// How long rows have waited for the webhook's receiver to acknowledge messages, out of `WAIT_MAX`. Other delays,
+    /// such as a database outage, don't count.
     waited_for_acknowledgement: Duration,
+    /// How long rows have waited for the webhook to read messages, out of `WAIT_MAX`.
     waited_for_read: Duration,
-    /// The topics in which the last admitted items may have evicted unacknowledged messages.
+    /// The topics in which the items that `admit` last let through may have evicted unacknowledged messages.
     evicting_topics: BTreeSet<TopicName>,
-    /// The topics of the last admitted items, if some of those items may remain only in the broker's live buffer.
+    /// The topics of the items that `admit` last let through, if those items may evict messages that the webhook hasn't
+    /// read. The webhook can then get these messages only from the broker's buffer of live events.
     live_topics: BTreeSet<TopicName>,
     /// Messages up to this position may remain only in the broker's live buffer, where any new message could displace
     /// them.
@@ -100,8 +103,8 @@ impl WebhookBackpressure {
         Ok(if items.is_empty() { Some((first, Wait::Read)) } else { None })
     }
 
-    /// Records the position up to which messages may remain only in the webhook's queue. Call this after publishing the
-    /// admitted items.
+    /// Records in `read_ahead` up to which position topics may have evicted unacknowledged messages, whose only copy is
+    /// then in the webhook's queue. Call this after publishing the items that `admit` let through.
     pub(super) fn record_published(&mut self, node: &Node, read_ahead: &mut BufferedOutboxRows) {
         read_ahead.last = read_ahead.last.max(take_last_position(node, &mut self.evicting_topics));
     }
@@ -121,14 +124,15 @@ impl WebhookBackpressure {
         }
     }
 
-    /// How long rows have waited for this reason. `None` if that is too short to report, or the budget is spent.
+    /// How long rows have waited for this reason. `None` if the wait is too short to report, or has reached `WAIT_MAX`,
+    /// after which rows no longer wait.
     pub(super) fn long_wait(&self, reason: Wait) -> Option<Duration> {
         let waited = self.waited(reason);
         if (REPORTED_AFTER..WAIT_MAX).contains(&waited) { Some(waited) } else { None }
     }
 
-    /// Renews the budgets once the outbox has published all rows. An exhausted budget is renewed only if the receiver
-    /// has recovered.
+    /// Resets the waiting times, so that rows may wait for `WAIT_MAX` again. Call this once all rows are published. A
+    /// time that has reached `WAIT_MAX` is reset only if the webhook's receiver has recovered.
     pub(super) fn renew_budgets(&mut self) {
         let Reading { has_backlog, is_overloaded, .. } = *self.reading.borrow();
         if !(self.is_budget_spent(Wait::Acknowledgement) && has_backlog) {
@@ -151,7 +155,8 @@ impl WebhookBackpressure {
             return Ok(items.len());
         }
 
-        // The next leader starts at the saved cursor, and would report what was evicted after that as a gap.
+        // Only messages up to the webhook's saved cursor may be evicted. The next leader resumes from that cursor, and
+        // would report later evicted messages as a gap even if they had been acknowledged.
         let count_admissible =
             || node.items_before_eviction(items, &self.topics, node.webhook_position(), keeps_a_request);
         let admissible = count_admissible();

@@ -3,10 +3,10 @@
 //! The leader repeats three steps. The other nodes don't connect to the database.
 //!
 //! 1. It *settles* the last batch in the table: it deletes the rows whose messages were stored, and marks the refused
-//! rows.
+//!    rows.
 //! 2. It reads the next rows, in the order of their ids.
 //! 3. It [publishes](Node::publish_outbox_rows) them. One log entry stores their messages, and records the rows as the
-//! last batch.
+//!    last batch.
 //!
 //! Invariants:
 //! - A row whose message is stored is either in the last batch, or permanently deleted. No row is therefore published
@@ -14,7 +14,7 @@
 //! - A publish names the batch that was settled before its rows were read, and has no effect if there is a newer batch.
 //!   This makes retries and former leaders harmless.
 //! - No read position is stored, because transactions don't commit in the order of their rows' ids.
-//! - An empty read counts as caught up only if it could have seen a row.
+//! - An empty read counts as caught up only if row-level security can't have hidden any rows.
 //! - A row that can't be published delays no other row. However, a row that would end the same topic is refused too.
 //! - No transaction of the application waits long or fails because of the broker.
 //! - Nothing here affects readiness, and no error quotes the URL.
@@ -156,7 +156,7 @@ pub(crate) struct Status {
 pub(crate) struct LeaderStatus {
     /// When this node last read the table to its end, or else when it became the leader.
     pub(crate) caught_up: Instant,
-    /// The error of the last attempt, with its causes, or why rows may be hidden.
+    /// The error of the last attempt to publish rows, or a warning that row-level security may hide rows.
     pub(crate) failure: Option<String>,
     pub(crate) refused_rows: Option<RefusedRows>,
     pub(crate) held: Option<WebhookWait>,

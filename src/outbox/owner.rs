@@ -18,8 +18,8 @@ use crate::domain::TemporaryCluster;
 pub(super) async fn claim(connection: &mut Connection, table: &str, own: Uuid) -> Result<(), OutboxError> {
     let temporary = TemporaryCluster::of(own);
     if let Some(own) = temporary {
-        // The lock shows other clusters that this one is connected. If a pooler holds it for longer, only older
-        // clusters wait.
+        // The lock shows other clusters that this one is connected. A connection pooler may keep the lock after this
+        // cluster has gone. That only delays older clusters, since a newer one takes the table over regardless.
         connection.transact(&format!("select pg_advisory_lock_shared({})", lock_key(own))).await?;
     }
 

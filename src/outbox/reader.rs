@@ -14,12 +14,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The next check happens this soon after a row is refused, so that the refusal is reported promptly.
 const CHECK_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
-/// If a scan takes longer, reads begin at a [`Floor`].
+/// If a scan from the lowest id takes longer than this, reads use a [`Floor`] to skip the deleted rows.
 const SLOW_SCAN: Duration = Duration::from_millis(5);
 
-/// The interval between two scans, or between two polls, is at least this multiple of the query's duration. Together,
-/// scans and polls keep the database busy for less than a fifth of the time.
+/// The interval between two scans is at least this multiple of a scan's duration, to limit the load on the database.
 const SCAN_PAUSE_FACTOR: u32 = 40;
+/// The interval between two polls of the table is at least this multiple of a poll's duration. Together, scans and
+/// polls keep the database busy for less than a fifth of the time.
 const POLL_PAUSE_FACTOR: u32 = 6;
 
 pub(super) struct Reader {
@@ -28,7 +29,7 @@ pub(super) struct Reader {
     next_check: Instant,
     next_scan: Instant,
     scan_cost: Duration,
-    /// The number of refused rows at the last scan, plus the rows that this node has marked since.
+    /// The number of refused rows at the last scan, plus the rows that this node has marked as refused since.
     refused_count: u64,
     floor: Option<Floor>,
     /// Whether the last read found nothing. The next read then begins with a cheaper query for whether any row exists.
@@ -100,7 +101,8 @@ impl Reader {
                 }
             }
 
-            // A refused row that was reset may be below the floor, and a row that ends its topic must not overtake it.
+            // If the number of refused rows has changed, an operator may have reset one whose id this read skipped.
+            // Scan the whole table first, so that the reset row is published before a row that ends its topic.
             if after > BOTTOM && waiting.has_end() && self.table.refused_count().await? != self.refused_count {
                 self.next_scan = Instant::now();
                 continue;
@@ -114,7 +116,7 @@ impl Reader {
         waiting.cost * POLL_PAUSE_FACTOR
     }
 
-    /// Scans the table from its lowest id, and decides whether reads need a floor.
+    /// Scans the table from its lowest id. If that is slow, later reads use a `Floor` to skip the deleted rows.
     async fn scan(&mut self) -> Result<(), OutboxError> {
         let scan = self.table.scan().await?;
         self.refused_count = scan.refused_count;

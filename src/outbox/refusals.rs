@@ -1,4 +1,4 @@
-//! Tells the node for which topics the last row was refused, so that a diagnosis can say so.
+//! Records the topics whose newest outbox row was refused, so that `repl user` can explain the missing message.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,7 +10,7 @@ use crate::state::OutboxRow;
 
 /// Records each topic whose last row in `waiting` was refused. `invalid` lists the rows that failed validation.
 ///
-/// Call this after publishing the rows, because a message that is stored later hides the refusal.
+/// Call this after publishing the rows, because a refusal is no longer reported once its topic stores another message.
 pub(super) fn record(node: &Node, waiting: &Waiting, invalid: &[(OutboxRow, Option<Reason>)]) {
     let batch = node.outbox_batch();
     let refused =

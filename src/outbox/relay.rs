@@ -1,4 +1,4 @@
-//! The leader's loop, which settles the last batch, reads the next rows, and publishes them.
+//! The leader's loop: it deletes or marks the rows of the last batch, reads the next rows, and publishes them.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -34,7 +34,7 @@ impl Relay {
         // Waiting rows may depend on the declared policies, so don't publish them before the node serves.
         node.wait_until_serving().await;
         loop {
-            // Forgets the previous term as leader, also if it ended in a panic.
+            // Clear the status from this node's previous term as leader, even if that term ended in a panic.
             outbox.update(|status| status.leading = None);
             let backpressure = WebhookBackpressure::new(options.webhook.clone(), reading.clone());
             let mut relay = Self { outbox: outbox.clone(), node: node.clone(), options: options.clone(), backpressure };
@@ -63,8 +63,8 @@ impl Relay {
         }
     }
 
-    /// Relays rows over one connection. Returns `Ok` when the URL has changed. Sets `has_worked` after the first full
-    /// round.
+    /// Relays rows over one connection. Returns `Ok` when the database's URL has changed. Sets `has_worked` once the
+    /// loop has read and published without an error.
     async fn connect_and_relay(&mut self, has_worked: &mut bool) -> Result<(), OutboxError> {
         // A new leader may not have applied the last batch yet.
         self.node.read_barrier(self.deadline()).await?;
@@ -80,8 +80,9 @@ impl Relay {
             let waiting = reader.read(rows_max).await?;
             let taken = self.publish(&mut reader, &batch, &waiting).await?;
 
-            // Refused rows are reported here, where no marked row is in the last batch any more. An operator who sees
-            // the finding can therefore reset the row without it being marked again.
+            // Report refused rows before the new batch's rows are marked as refused. A batch's rows are marked again
+            // after each reconnect until a newer batch replaces it, which would undo an operator's reset of a reported
+            // row.
             let is_check_due = reader.is_check_due();
             if is_check_due {
                 let refused_rows = reader.check().await?;
@@ -108,7 +109,7 @@ impl Relay {
                 }
             }
 
-            // Rows that were read but not published must be read again, so the read size follows what was published.
+            // Read about twice as many rows as were just published, since any rows left over have to be read again.
             rows_max = BATCH_ROWS_MAX.min(2 * taken.unwrap_or(rows_max).max(rows_max / 4).max(1));
 
             let has_reached_end = taken.is_none() && !waiting.is_full;
@@ -125,8 +126,8 @@ impl Relay {
         }
     }
 
-    /// Publishes the valid rows of `waiting`, and marks the invalid ones. The rows must have been read after the batch
-    /// `settled` was settled.
+    /// Publishes the valid rows of `waiting`, and marks the invalid ones as refused. `settled` is the previous batch,
+    /// whose rows must have been deleted or marked before `waiting` was read.
     ///
     /// Returns the number of rows taken into the new batch if some were left for later, and `None` otherwise.
     async fn publish(

@@ -15,7 +15,8 @@ use crate::state::OutboxRow;
 
 pub(super) const BATCH_ROWS_MAX: usize = 1_000;
 
-/// A batch ends with the row that reaches this size. A message has at most 1 MiB, so an entry has at most 4 MiB.
+/// The size limit of a batch. The row that reaches the limit is still included. A message has at most 1 MiB, so the
+/// batch's log entry has at most 4 MiB.
 const BATCH_BYTES: u64 = 3 * 1024 * 1024;
 
 const REFUSED_COUNT_MAX: u64 = 10_000;
@@ -51,7 +52,7 @@ pub(super) struct Access {
     is_serializable: bool,
 }
 
-/// The result of scanning the table from its lowest id, regardless of the floor.
+/// The result of scanning the table from its lowest id, including the ids that ordinary reads may skip.
 pub(super) struct Scan {
     /// The id of the first waiting row.
     pub(super) lowest: Option<i64>,
@@ -227,7 +228,7 @@ impl Table {
     }
 
     /// Marks the rows that have a refusal reason, and deletes the others. Returns the numbers of deleted and of marked
-    /// rows, which exclude rows that were already settled.
+    /// rows, without those that an earlier call had already deleted or marked.
     pub(super) async fn settle(&mut self, rows: &[(OutboxRow, Option<Reason>)]) -> Result<(u64, u64), OutboxError> {
         if rows.is_empty() {
             return Ok((0, 0));

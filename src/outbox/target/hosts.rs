@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::url::{Parameters, UrlError};
 
-/// The default of Debian and Red Hat.
+/// The default directory of PostgreSQL's Unix socket on Debian and Red Hat.
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
 
 const PORT: u16 = 5432;

@@ -83,7 +83,7 @@ impl Target {
             return Ok(vec![host.address]);
         }
 
-        // The resolver may need 5 s to fall back to its second name server.
+        // Default to the longer timeout, because the resolver may need 5 s to fall back to its second name server.
         let found = timeout(self.timeout.unwrap_or(LAST_TIMEOUT), lookup_host((&*host.name, host.port))).await??;
         let addresses: Vec<_> = found.map(|address| Some(address.ip())).collect();
         if addresses.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(addresses) }
@@ -103,7 +103,7 @@ impl Target {
 
         config.host(if tls.needs_other_name(&host.name) { address.to_string() } else { host.name.clone() });
         let mut tls = tls.config(&host.name);
-        // Required with `sslnegotiation=direct`.
+        // PostgreSQL requires this ALPN protocol with `sslnegotiation=direct`.
         tls.alpn_protocols = vec![b"postgresql".to_vec()];
         let (client, io) = config.ssl_mode(SslMode::Require).connect(MakeRustlsConnect::new(tls)).await?;
         Ok((client, Box::pin(io)))

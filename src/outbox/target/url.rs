@@ -108,8 +108,8 @@ impl Parameters {
         Ok(config)
     }
 
-    /// The value of `connect_timeout`, or `None` if it is missing or not positive. In those cases libpq waits forever,
-    /// but then no finding could say why rows are waiting.
+    /// The value of `connect_timeout`, or `None` if it is missing or not positive. For `None`, the caller uses a
+    /// default. Waiting forever, as libpq does, would leave no error that tells the operator why rows aren't published.
     pub(super) fn timeout(&self) -> Result<Option<Duration>, UrlError> {
         let invalid = |_| UrlError::Expected { name: "connect_timeout", expected: "a whole number of seconds" };
         let seconds: i64 = self.get("connect_timeout").unwrap_or("0").trim().parse().map_err(invalid)?;

@@ -27,7 +27,7 @@ const IGNORED: [&str; 9] = [
     // libpq
     "client_encoding fallback_application_name gssencmode keepalives_count krbsrvname sslcompression sslsni \
      target_session_attrs tcp_user_timeout",
-    // Settings of the session
+    // PostgreSQL's session settings
     "default_transaction_isolation idle_in_transaction_session_timeout lock_timeout search_path statement_timeout timezone",
     // Prisma, Doctrine, Supabase
     "charset connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout schema \
