@@ -17,7 +17,7 @@ const CALLS_INITIAL: usize = 16;
 
 pub(super) const CALLS_MAX: usize = 64;
 
-/// A longer queueing delay is a sign of congestion.
+/// A call that takes this much longer than the fastest recent call is a sign that the application is congested.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Below this queueing delay, the limit doubles with each round of calls, as in the slow start of TCP.
@@ -27,7 +27,7 @@ const DELAY_NEGLIGIBLE: Duration = Duration::from_millis(100);
 /// slow session, whereas a queue delays all calls.
 const SIGNS_MAX: u32 = 3;
 
-/// The baseline is the lowest latency in the current and the previous period of this length.
+/// Calls are compared with a baseline: the lowest latency in the current and the previous period of this length.
 const BASELINE_PERIOD: Duration = Duration::from_secs(15);
 
 /// How a call has ended.
@@ -44,7 +44,7 @@ pub(super) enum Outcome {
 #[derive(Debug)]
 pub(super) struct AdaptiveLimit {
     calls: usize,
-    /// The number of timely responses since the limit last changed.
+    /// The number of responses that were delayed by at most `DELAY_MAX`, since the limit was last raised or halved.
     timely_responses: usize,
     /// The number of consecutive calls that have shown congestion.
     congestion_signs: u32,
@@ -52,9 +52,10 @@ pub(super) struct AdaptiveLimit {
     last_latency: Duration,
     /// How many calls in a row have failed, or had a noticeable queueing delay.
     delayed_calls: u32,
-    /// The baseline for calls that identify a user. Other responses may be much faster.
+    /// The lowest recent latency of calls that identify a user. It is kept apart, as other responses may be much
+    /// faster.
     fastest_identification: Baseline,
-    /// The baseline for all other calls.
+    /// The lowest recent latency of any call that didn't fail. Calls that identify no user are compared with it.
     fastest_response: Baseline,
 }
 
@@ -101,7 +102,8 @@ impl AdaptiveLimit {
         let baseline = self.update_baselines(outcome, latency, now);
         let delay = latency.saturating_sub(baseline);
 
-        // The latency of a slow application varies by more than a fixed margin, even without a queue.
+        // The threshold for a delay grows with the baseline latency. A slow application's latency varies by more than
+        // `DELAY_NEGLIGIBLE` even when it queues no calls, so a fixed threshold would mistake that for queueing.
         let is_delayed = outcome == Outcome::Failed || delay > DELAY_NEGLIGIBLE.max(baseline / 2);
         self.delayed_calls = if is_delayed { self.delayed_calls.saturating_add(1) } else { 0 };
 
@@ -173,7 +175,7 @@ mod tests {
         let start = Instant::now();
         let service = Duration::from_millis(service_ms);
         let mut limits: Vec<_> = (0..nodes).map(|_| (AdaptiveLimit::new(start), 0)).collect();
-        // The application was fast until now.
+        // Start each node with a baseline latency of zero, as if the application had only just become slow.
         limits.iter_mut().for_each(|(limit, _)| limit.record(start, start, Outcome::Identified, 1));
 
         let mut free_at = VecDeque::from(vec![start; workers]);

@@ -13,16 +13,16 @@ use tokio::time::{Instant, sleep, sleep_until};
 const TURNS_PER_SECOND_MIN: f64 = 2.0;
 const TURNS_PER_SECOND_MAX: f64 = 500.0;
 
-/// What each turn adds to the rate, which therefore doubles in about three seconds.
+/// How much the rate of deferred checks rises with each check. The rate thus doubles in about three seconds.
 const RATE_INCREASE: f64 = 0.25;
 
 /// The factor by which the rate falls in each [`BUSY_POLL_INTERVAL`] without spare capacity.
 const RATE_DECREASE_FACTOR: f64 = 0.9;
 
-/// How often the first check in the queue looks for spare capacity. The others sleep.
+/// How often the first check in the queue tests whether the application has spare capacity. The other checks sleep.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After this long without a turn, the rate is no longer known to be safe.
+/// After this long without a deferred check, the rate returns to its minimum, as the load may have changed meanwhile.
 const RATE_TTL: Duration = Duration::from_secs(3);
 
 /// The queue of deferred checks. Tokio's mutex is fair, so its waiters form the queue.
@@ -40,7 +40,7 @@ impl DeferredChecks {
         Self(Mutex::new(Pace { turns_per_second: TURNS_PER_SECOND_MIN, last_turn: Instant::now() }))
     }
 
-    /// Waits for the caller's turn. Dropping the future leaves the queue.
+    /// Waits until the caller may have its session checked. Dropping the future gives up its place in the queue.
     pub(super) async fn wait_for_turn(&self, has_spare_capacity: impl Fn() -> bool) {
         let mut pace = self.0.lock().await;
         sleep_until(pace.last_turn + Duration::from_secs_f64(pace.turns_per_second.recip())).await;

@@ -15,7 +15,7 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     First,
-    /// A *hedged* call, in case the earlier ones are stuck. The time at which it was allowed identifies it.
+    /// An extra call, made in case the earlier ones are stuck. The time of its creation tells it from other such calls.
     Hedged(Instant),
     /// The only call of a [refresh](super::refresh).
     Refresh,
@@ -51,7 +51,7 @@ impl Lookup {
         self.0.borrow().started.is_some_and(|started| started.elapsed() >= RESPONSE_TIMEOUT)
     }
 
-    /// Allows another call if all earlier ones are overdue.
+    /// Allows an extra call for this lookup if the latest one has gone unanswered for `RESPONSE_TIMEOUT`.
     pub(super) fn try_hedge(&self) -> Option<Attempt> {
         let now = Instant::now();
         let is_allowed = self.0.send_if_modified(|progress| {
@@ -72,7 +72,7 @@ impl Lookup {
         self.0.send_modify(|progress| progress.answer = Some(answer));
     }
 
-    /// Waits while the call is queued, and then for at most [`RESPONSE_TIMEOUT`].
+    /// Waits for the lookup's answer: for as long as its call is queued, and then for at most [`RESPONSE_TIMEOUT`].
     pub(super) async fn answer(&self) -> Option<Answer> {
         let mut changes = self.0.subscribe();
         changes.wait_for(|progress| progress.started.is_some() || progress.answer.is_some()).await.ok()?;

@@ -51,7 +51,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds the memory of running and queued calls, since anyone can send made-up cookies. Load is shed by the [`permits`].
 const PENDING_MAX: usize = 4_096;
 
-/// How long an error is reported.
+/// How long `ForwardAuth::errors` keeps reporting the error of a failed call.
 const ERROR_TTL: Duration = Duration::from_secs(60);
 
 /// The user, or `None` if they are not signed in.
@@ -103,7 +103,7 @@ impl CallError {
 #[derive(Debug)]
 pub struct ForwardAuth {
     url: SecretUrl,
-    /// The public sites of the application.
+    /// The origins at which users reach the application (`--auth-site`).
     sites: Vec<OriginPattern>,
     /// The headers that are forwarded.
     names: Vec<HeaderName>,
@@ -120,7 +120,8 @@ pub struct ForwardAuth {
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     key: Fingerprint,
-    /// If the request continues a series of polls, a hash of its session, series and topics.
+    /// The key under which one client's consecutive polls share a result: a hash of the session, the id of the series
+    /// of polls, and the topics. `None` unless the request continues such a series.
     poll_key: Option<Fingerprint>,
     headers: HeaderMap,
     /// When the request arrived.
@@ -146,7 +147,8 @@ impl Identity {
 /// A response of the application.
 #[derive(Debug)]
 struct Cached {
-    /// `None` if nobody is signed in. Such a response only displaces an earlier one, and serves no later request.
+    /// The user, or `None` if nobody is signed in. `None` is cached only to overwrite the session's earlier response,
+    /// and is never used to answer a request.
     user: Option<Arc<Credential>>,
     /// The response may be reused until this time.
     until: Timestamp,
@@ -214,8 +216,8 @@ impl ForwardAuth {
         credentials
     }
 
-    /// The session of a request with these [credentials](Self::credentials). `poll_series` identifies the series that
-    /// the request continues, if it is a poll.
+    /// The session of a request with these [credentials](Self::credentials). If the request is a poll that follows an
+    /// earlier one, `poll_series` identifies that series of polls.
     pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>, poll_series: Option<&str>) -> Session {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = if site.is_empty() { None } else { arrival.client.and_then(|ip| ip.to_string().parse().ok()) };
@@ -226,7 +228,7 @@ impl ForwardAuth {
         let key = Fingerprint::of(&text);
         let poll_key = poll_series.map(|series| Fingerprint::of(&format!("{text}\n{series}")));
 
-        // The client's address is added last, so that it isn't part of the keys.
+        // The client's address is added last, so that it isn't part of the cache keys.
         headers.extend(client.map(|client: HeaderValue| (HeaderName::from_static("x-forwarded-for"), client)));
         Session { key, poll_key, headers, arrived: Instant::now() }
     }
@@ -274,8 +276,8 @@ impl ForwardAuth {
         self.wait_for(session, &lookup, own_attempt).await
     }
 
-    /// Waits until a stream whose session check was skipped may [reconnect for it](deferred). Clients that have no stream
-    /// go first.
+    /// Waits until a stream whose session check was skipped under overload may [reconnect](deferred) to be checked.
+    /// Clients that are still waiting for a stream have priority.
     pub(crate) async fn wait_for_spare_call(&self, are_clients_waiting: impl Fn() -> bool) {
         self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.allows_deferred_call()).await;
     }
@@ -328,7 +330,7 @@ impl ForwardAuth {
         };
 
         let mut state = self.lock();
-        // If the application is too busy for a hedged call, the first may still succeed.
+        // The failure of an extra (hedged) call doesn't end the lookup, because the first call may still succeed.
         let is_failed_hedge = matches!(attempt, Attempt::Hedged(_)) && outcome(&result) == Outcome::Failed;
         if lookup.is_finished() || is_failed_hedge {
             return;
@@ -340,7 +342,8 @@ impl ForwardAuth {
         match &result {
             Ok(response) => {
                 self.store(key, response);
-                // Calls may still fail for signed-in users, even if they succeed for guests.
+                // Only a timely response with a user ends an outage. Calls may succeed for guests while they still fail
+                // for signed-in users.
                 if response.user.is_some() && !lookup.is_overdue() {
                     state.outage = None;
                 }
@@ -375,8 +378,8 @@ impl ForwardAuth {
         let asked_at = Timestamp::now();
         let began = Instant::now();
 
-        // With these headers, frameworks respond with 401, and don't remember the URL as the last page that the user
-        // visited.
+        // These headers mark the call as an API request. Web frameworks then respond with 401 instead of a redirect,
+        // and don't remember the auth URL as the last page that the user visited.
         let request = client
             .get(self.url.expose().clone())
             .header(ACCEPT, "application/json")
@@ -402,7 +405,7 @@ impl ForwardAuth {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing between lock and unlock panics.
+        // Poisoning can be ignored, because no code panics while it holds this lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -24,7 +24,8 @@ use super::pool::{Pool, Slot};
 /// start just before their deadline, and none would succeed.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The timeout for streams while the queue is standing.
+/// Replaces `QUEUE_TIMEOUT` for streams during overload: from when a call has timed out in the queue until a call finds
+/// a free permit.
 const STANDING_QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -33,7 +34,7 @@ pub(super) struct Permits {
     /// The pool whose size follows the adaptive `limit`.
     adaptive: Pool,
     limit: Mutex<AdaptiveLimit>,
-    /// The start of the last call that has identified a user in time.
+    /// The start time of the last call that identified a user within `RESPONSE_TIMEOUT`.
     timely_call: watch::Sender<Instant>,
     is_queue_standing: AtomicBool,
 }
@@ -85,9 +86,9 @@ impl Permits {
         permit
     }
 
-    /// Waits for a permit. The adaptive limit applies to clients that retry automatically (`will_retry`). Other
-    /// requests would fail for good at that limit, so it applies to them only while the application is too slow for
-    /// them anyway.
+    /// Waits for a permit. The adaptive limit always applies to clients that retry automatically (`will_retry`). For
+    /// other clients a rejection is final, so the limit applies to them only while the application is so slow that
+    /// their requests would time out anyway.
     async fn acquire(&self, will_retry: bool) -> Permit<'_> {
         let is_adaptive = will_retry || self.limit.lock().is_overloaded();
         let adaptive = if is_adaptive { Some(self.adaptive.acquire().await) } else { None };
@@ -97,7 +98,8 @@ impl Permits {
 }
 
 impl Permit<'_> {
-    /// Runs a call. Returns its result, and the permit unless the call was overtaken.
+    /// Runs a call, and returns its result and the permit. If the call is overdue and a call that began since then
+    /// identifies a user in time, this call is presumed lost: its permit is released early, and isn't returned.
     pub(super) async fn hold_during<T>(self, call: impl Future<Output = T>) -> (T, Option<Self>) {
         let mut call = pin!(call);
         let mut timely_call = self.permits.timely_call.subscribe();
@@ -111,7 +113,7 @@ impl Permit<'_> {
         (call.await, None)
     }
 
-    /// Adjusts the limit. `demand` is the number of running and queued calls.
+    /// Adjusts the adaptive limit to the outcome of this permit's call. `demand` counts the running and queued calls.
     pub(super) fn record(self, outcome: Outcome, demand: usize) {
         let mut limit = self.permits.limit.lock();
         limit.record(self.acquired, Instant::now(), outcome, demand);
@@ -140,7 +142,7 @@ mod tests {
         std::iter::from_fn(|| unconstrained(permits.acquire(will_retry)).now_or_never()).collect()
     }
 
-    /// An application with a fixed number of workers, behind the permits.
+    /// A simulated application with a fixed number of workers, whose calls are limited by `permits`.
     struct Application {
         permits: Permits,
         workers: Semaphore,

@@ -1,4 +1,5 @@
-//! Lets a series of polls reuse a result that may not be cached, as a stream keeps the result that it was opened with.
+//! Lets a client's consecutive polls (a *series*) reuse an authentication result that otherwise must not be cached. The
+//! series stands in for one stream, which would also be authenticated only when it opens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::domain::Timestamp;
 /// How long a result is reused, and so how late a page that polls notices a sign-in or a sign-out.
 const REUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The last result of each series. They have a cache of their own, so that guests can't evict the sessions of users.
+/// The last authentication result of each series of polls. This cache is separate from the session cache, so that
+/// guests can't evict the sessions of users.
 #[derive(Debug, Default)]
 pub(super) struct PollResults(Cache<PollResult>);
 
@@ -25,7 +27,7 @@ pub(super) struct PollResult {
 }
 
 impl PollResults {
-    /// Keeps the result of a call that this request has caused, if the request is a continued poll.
+    /// Stores the result of a request's own call to the application, if the request is a poll that follows another.
     pub(super) fn insert(&self, session: &Session, user: Option<Arc<Credential>>) {
         if let Some(key) = session.poll_key {
             self.0.insert(key, &Arc::new(PollResult { user, asked: session.arrived }));

@@ -15,12 +15,13 @@ pub(super) struct Pool {
 #[derive(Debug)]
 struct State {
     limit: usize,
-    /// The slots that are free or in use. After a decrease or a probe, they exceed the limit until enough calls have ended.
+    /// The number of slots, free or in use. After the limit was lowered or `try_probe` added a slot, this exceeds
+    /// `limit` until enough calls have ended.
     slots: usize,
     last_acquired: Instant,
 }
 
-/// Counts one call until it is dropped.
+/// One call's place in the pool, which is released on drop.
 #[derive(Debug)]
 pub(super) struct Slot<'a>(&'a Pool);
 

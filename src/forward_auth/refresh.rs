@@ -33,7 +33,8 @@ impl ForwardAuth {
         }
     }
 
-    /// Returns the lookup to wait for, and its attempt if this request has caused it. `None` if too many requests wait.
+    /// Joins the session's next refresh, or schedules one. Returns the lookup to wait for, with an `Attempt` if this
+    /// request scheduled it. Returns `None` if too many requests or refreshes are waiting.
     fn join_refresh(self: &Arc<Self>, session: &Session) -> Option<(Lookup, Option<Attempt>)> {
         let mut state = self.lock();
         let is_full = state.refreshes.len() >= PENDING_MAX;
@@ -58,7 +59,7 @@ impl ForwardAuth {
 
     async fn run_refresh(self: Arc<Self>, session: Session, lookup: Lookup, due: Instant) {
         let key = session.key;
-        // No client retries after a rejection.
+        // A refresh is for a request that is about to be rejected, and clients don't retry rejected requests.
         let will_retry = false;
         sleep_until(due).await;
         Arc::clone(&self).look_up(session, lookup, Attempt::Refresh, will_retry).await;

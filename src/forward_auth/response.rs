@@ -24,7 +24,7 @@ pub(super) enum StatusError {
     Moved { status: StatusCode, to: SecretUrl<String> },
 }
 
-/// Whether the body has claims. If not, nobody is signed in.
+/// Whether the response's status says that its body holds a user's claims. `false` means that nobody is signed in.
 pub(super) fn has_claims(status: StatusCode, headers: &HeaderMap, url: &Url) -> Result<bool, StatusError> {
     match status {
         StatusCode::OK => Ok(true),

@@ -23,7 +23,8 @@ pub(crate) struct Arrival<'a> {
     pub(crate) is_from_trusted_proxy: bool,
 }
 
-/// The headers that name the site. The result is empty if neither the settings nor a trusted proxy name one.
+/// The `X-Forwarded-*` and `Host` headers that tell the application at which public origin a request arrived. The
+/// result is empty if neither `sites` nor a trusted proxy names an origin.
 pub(super) fn headers(sites: &[OriginPattern], auth_url: &Url, arrival: Arrival<'_>) -> HeaderMap {
     let proxied = arrival.named_by_proxy();
     let site = if sites.is_empty() { proxied } else { choose(sites, arrival, proxied.as_ref()) };
