@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
 
-/// The number of cached tokens, at a few hundred bytes each.
+/// The maximum number of cached tokens. Each takes a few hundred bytes.
 const TOKENS_MAX: usize = 10_000;
 
 /// The hash of a token, so that the cache contains no tokens that could be stolen.
@@ -53,7 +53,7 @@ impl<T> Cache<T> {
     }
 
     fn with<R>(&self, act: impl FnOnce(&mut Entries<T>) -> R) -> R {
-        // Nothing between lock and unlock panics.
+        // Poisoning can be ignored, because no code panics while it holds this lock.
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -20,7 +20,7 @@ const LEEWAY: Duration = Duration::from_secs(10);
 /// Why a claim is not accepted.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ClaimError {
-    /// A stolen token without an expiry could be used forever.
+    /// The token has no expiry. One is required, because a stolen token could otherwise be used forever.
     #[error("the token has no `exp`")]
     NoExpiry,
     #[error("the token has expired")]
@@ -43,7 +43,7 @@ pub enum ClaimError {
     /// The subject can't be inserted into a pattern.
     #[error("a pattern of the token has {SUBJECT}, but its `sub` is missing or contains `:` or `*`")]
     Subject,
-    /// Never returned, because oversized data is trimmed instead.
+    /// This error is never returned, because an oversized `repl.data` claim is trimmed instead.
     #[error("the token's `repl.data` is larger than {} bytes, or nested too deeply", MemberData::LEN_BYTES_MAX)]
     Data,
     #[error("`{pattern}` in the token is not a pattern: {source}")]
@@ -133,7 +133,7 @@ impl Claims {
         self.aud.is_some()
     }
 
-    /// The subject, unless the token has another issuer or audience.
+    /// The token's subject, or `None` if its issuer or audience is not the one that `policy` requires.
     pub(super) fn into_subject(self, policy: &TokenPolicy) -> Option<String> {
         self.check_audience_and_issuer(policy).ok()?;
         self.sub
@@ -158,7 +158,7 @@ impl Claims {
         check_names(self.sub.as_deref(), self.jti.as_deref())?;
 
         let mut rights = self.repl.rights(self.sub.as_deref())?;
-        // An inbox is a user's topic for direct messages.
+        // With `--inboxes`, each user may publish to every inbox, and read their own.
         let mut inbox_right_index = None;
         if policy.inboxes && self.sub.is_some() {
             inbox_right_index = Some(rights.publish.len());
@@ -173,7 +173,7 @@ impl Claims {
                 subject: self.sub,
                 token: self.jti,
                 issued_at: self.iat.and_then(|NumericDate(iat)| issue_time(iat, policy.life_max, now)),
-                // Only set for a stream ticket.
+                // This field is only set for clients that authenticate with a ticket instead of a token.
                 ticket: None,
             },
             expires_at: Some(expires_at),
@@ -257,12 +257,13 @@ pub(super) fn check_times(
 }
 
 /// Returns `iat`, unless it is far in the future, for example because it is in milliseconds. Such a value must be
-/// ignored, or no revocation would apply to the token.
+/// ignored: the token would seem to have been issued after every revocation, and so escape them.
 pub(super) fn issue_time(iat: Timestamp, max_lifetime: Duration, now: Timestamp) -> Option<Timestamp> {
     if iat <= now.plus(max_lifetime).plus(LEEWAY) { Some(iat) } else { None }
 }
 
-/// Parses a token's topic pattern. Users may choose their subject, so it must not add a wildcard or a level.
+/// Parses a token's topic pattern, replacing `{sub}` with the subject. Users may be able to choose their subject, so
+/// one with `*` or `:` is refused: it could extend the pattern to other users' topics.
 fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
     let mut replaced = text.to_owned();
     if text.contains(SUBJECT) {
@@ -301,7 +302,7 @@ mod tests {
             check("inbox:x", Some(subject), Some("inbox:x"));
         }
         check("inbox:{sub}", None, None);
-        // The result must be a valid pattern.
+        // The pattern must still be valid after `{sub}` has been replaced.
         check("{sub}", Some("$sys"), None);
         check("{sub}", Some("repl.x"), None);
         check("inbox:{sub}", Some(&"x".repeat(255)), None);

@@ -14,12 +14,12 @@ pub(crate) struct Credential {
     /// Whether the holder is a person. This can be true without a subject: for a guest's session, or for a token that
     /// has `sub` but lacks the configured subject claim.
     pub(super) is_personal: bool,
-    /// Whether the holder may lift revocations, which also requires `admin`.
+    /// Whether the holder may undo revocations. Doing so also requires the `admin` right.
     pub(crate) may_lift: bool,
     /// The key that verified the token. A ticket inherits the key of the token that created it.
     pub(crate) key: Option<TokenKey>,
-    /// The index in `principal.rights.publish` of the pattern that `--inboxes` grants to every user. Unlike an explicit
-    /// right, it allows nothing but publishing.
+    /// The index in `principal.rights.publish` of the pattern that `--inboxes` grants to every user. Unlike a publish
+    /// right from the token, this pattern doesn't let the holder list or inspect the topics.
     pub(super) inbox_right_index: Option<usize>,
 }
 
@@ -54,8 +54,7 @@ impl Credential {
         self.explicit_publish_rights().next().is_some()
     }
 
-    /// Whether the holder is an operator or a backend, rather than an end user, whose rights change in normal
-    /// operation.
+    /// Whether the holder is an operator or a backend, rather than an end user.
     pub(crate) fn is_operator_or_backend(&self) -> bool {
         let rights = &self.principal.rights;
         rights.admin || self.is_service || !self.is_personal || rights.manage.contains(&Pattern::all())

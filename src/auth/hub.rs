@@ -111,7 +111,8 @@ impl Grants {
         self.subscribe.iter().flat_map(|grant| &grant.selectors)
     }
 
-    /// The payload that others see with a subscription. 0.x tokens have one; 1.x tokens one per authorization detail.
+    /// The token's `payload` that other clients see in the holder's subscription to `subscribed`. A Mercure 0.x token
+    /// has a single payload. A 1.x token has one per authorization detail, and the first matching detail is used.
     pub(crate) fn payload(&self, subscribed: &Selector) -> Option<&Value> {
         let topic = Topic::new(subscribed.as_str());
         let covers = |grant: &&ReadGrant| {
@@ -180,7 +181,8 @@ impl HubClaims {
         let kind = header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
         let is_access_token = matches!(kind.as_str(), "at+jwt" | "application/at+jwt");
         let claim = self.namespaced.or(self.mercure);
-        // Identity providers also issue access tokens with the 0.x `mercure` claim.
+        // The token's type alone doesn't imply Mercure 1.x, because identity providers also issue access tokens with
+        // the 0.x `mercure` claim.
         let is_v1 = self.authorization_details.is_some() && (is_access_token || claim.is_none());
 
         let expires_at = self.exp.map(|NumericDate(expires_at)| expires_at);

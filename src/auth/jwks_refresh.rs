@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use super::cache::Fingerprint;
 use crate::domain::Timestamp;
 
-/// How long a key is known to be missing after a fetch. Longer than the clients' retry delay, so that they eventually
-/// get a permanent error.
+/// How long after a fetch the key ids that it didn't find are refused without another fetch. This is longer than the
+/// clients' retry delay, so that they eventually get a permanent error.
 const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// Bounds the set of requested key ids, since anybody can send tokens with invented ids.
@@ -74,14 +74,15 @@ impl JwksRefresh {
 
     pub(super) fn end_fetch(&self, UnknownKeyIds(requested): UnknownKeyIds, now: Timestamp) {
         self.with(|state| {
-            // This includes keys that were found, but those are never requested again.
+            // `missing` also gets the ids that the fetch found. That is harmless, since it is only consulted for keys
+            // that the verifier doesn't have.
             state.missing = requested;
             state.fetched_at = now;
         });
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut FetchState) -> T) -> T {
-        // Nothing between lock and unlock panics.
+        // Poisoning can be ignored, because no code panics while it holds this lock.
         act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -29,10 +29,10 @@ const RSA_BYTES_MIN: usize = 256;
 pub enum KeyError {
     #[error("this is not a public key in PEM, a JWK or a JWKS")]
     Format,
-    /// Nodes only verify, so they need no private keys.
+    /// The text is a private key. Nodes only verify tokens, so they need the public key instead.
     #[error("this is a private key, but nodes need the public one: `openssl pkey -in private.pem -pubout`")]
     Private,
-    /// A public key as a secret would let everybody sign tokens.
+    /// The text looks like a key or other public text. Using it as a secret would let everybody sign tokens.
     #[error(
         "this is not a secret, which is random, doesn't look like JSON or PEM, and has no spaces or line breaks. If `openssl rand -base64` has broken it into \
          lines, join them, also for those who sign. Keys go into --token-key-file"
@@ -101,8 +101,8 @@ impl KeySet {
     /// Parses a secret for HS256. Ignores surrounding whitespace.
     ///
     /// # Errors
-    /// The text is too short, or is a key or an unresolved reference to a secret. Placeholders are accepted here, since
-    /// the node decides whether to allow them.
+    /// The text is too short, or is a key or an unresolved reference to a secret. Placeholder secrets, such as those
+    /// from examples, are accepted here, since the node decides whether to allow them.
     pub fn secret(text: &[u8]) -> Result<Self, KeyError> {
         secret_bytes(text).map(Self::hmac)
     }
@@ -200,19 +200,19 @@ impl Key {
         }
     }
 
-    /// `None` if the key's algorithm is not supported.
+    /// Parses a public key in PEM. Returns `None` if it is malformed, or its algorithm or size is not supported.
     fn from_pem(text: &[u8]) -> Option<Self> {
         let (algorithm, bytes) = pem::public_key(text)?;
         let (key, has_valid_size) = match algorithm {
             Algorithm::EdDSA => (DecodingKey::from_ed_der(&bytes), bytes.len() == 32),
-            // An uncompressed point on P-256. Larger curves have longer ones.
+            // An uncompressed point on P-256 has 65 bytes, so this check rejects keys on larger curves.
             Algorithm::ES256 => (DecodingKey::from_ec_der(&bytes), bytes.len() == 65),
             _ => (DecodingKey::from_rsa_der(&bytes), bytes.len() > RSA_BYTES_MIN),
         };
         has_valid_size.then_some(Self { algorithm, id: None, key })
     }
 
-    /// `None` if the key's algorithm is not supported, or it is not for signatures.
+    /// Parses a JWK. Returns `None` if the key is malformed, is not supported, or is not meant for signatures.
     fn from_jwk(jwk: Value) -> Option<Self> {
         let jwk: Jwk = serde_json::from_value(jwk).ok()?;
         if jwk.common.public_key_use.as_ref().is_some_and(|used| *used != PublicKeyUse::Signature) {
@@ -262,7 +262,8 @@ fn resembles_json(text: &[u8]) -> bool {
     text.starts_with(b"{") && (text.ends_with(b"}") || text.windows(2).any(|pair| pair == b"\":"))
 }
 
-/// Whether `text` is a single line that is neither publicly known nor a document in JSON, XML or PEM.
+/// Whether `text` can be a passphrase: a single line that is not JSON, XML, PEM, a public key or an unresolved
+/// reference to a secret. Placeholder secrets, such as those from examples, are accepted.
 fn is_passphrase(text: &[u8]) -> bool {
     let is_words =
         |line: &str| !line.contains(char::is_control) && !line.starts_with(['{', '[', '<']) && !line.contains("----");

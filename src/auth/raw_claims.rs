@@ -28,7 +28,7 @@ pub(crate) struct BadClaim {
 }
 
 impl RawClaims {
-    /// `None` if the claim is missing or `null`.
+    /// Parses the claim `name`. Returns `None` if it is missing or `null`.
     pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, BadClaim> {
         self.parse(name, self.0.get(name).map_or("null", |raw| raw.get()))
     }

@@ -9,7 +9,7 @@ pub enum Action {
     Publish,
     /// Read streams and history.
     Subscribe,
-    /// Create, change and delete.
+    /// Create, change or delete the topic.
     Manage,
 }
 
@@ -76,7 +76,7 @@ impl Rights {
             if parts.is_empty() {
                 return Err(Refused::Pattern(pattern));
             }
-            // Usually a right covers the whole pattern.
+            // If one right covers the whole pattern, as is usual, the intersections with other rights are redundant.
             if parts.contains(&pattern) {
                 parts = vec![pattern];
             }

@@ -52,7 +52,8 @@ pub(super) fn accept(
     let mut credential = claims.accept(&policy, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
     credential.is_personal = true;
 
-    // Browsers always send their cookies, so sessions keep the anonymous permissions on public topics.
+    // A session also gets the anonymous rights. Browsers always send their cookies, so a signed-in user would otherwise
+    // lose access to public topics.
     let rights = &mut Arc::make_mut(&mut credential.principal).rights;
     rights.subscribe.extend_from_slice(&anonymous.subscribe);
     rights.publish.extend_from_slice(&anonymous.publish);

@@ -51,7 +51,7 @@ pub(crate) struct UnsignedToken {
     pub(crate) issued_at: Timestamp,
     /// The `exp` claim.
     pub(crate) expires_at: Timestamp,
-    /// `{sub}` is replaced by the subject when the token is used.
+    /// The topics that the holder may publish to. In all patterns, `{sub}` stands for the token's subject.
     pub(crate) publish: Vec<Pattern>,
     pub(crate) subscribe: Vec<Pattern>,
     pub(crate) manage: Vec<Pattern>,
@@ -62,7 +62,7 @@ pub(crate) struct UnsignedToken {
     pub(crate) admin: bool,
     /// Marks a backend, to which the limits for one user don't apply.
     pub(crate) service: bool,
-    /// Allows lifting revocations.
+    /// Whether the holder may undo revocations.
     pub(crate) lift: bool,
 }
 

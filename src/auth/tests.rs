@@ -113,7 +113,7 @@ fn fuzz_tokens() {
     let header = r#"{"alg":"HS256","typ":"JWT","kid":"a"}"#;
     let key = hmac::Key::new(hmac::HMAC_SHA256, SECRET);
 
-    // Valid tokens are cached, and the cache has to grow now and then.
+    // Allow for large allocations, because valid tokens are cached and the cache has to grow now and then.
     Target {
         iterations_divisor: 4,
         alloc_base_bytes: 8 << 20,
@@ -160,7 +160,7 @@ fn tokens_of_all_algorithms_are_accepted() {
         assert!(principal.rights.allow(Action::Publish, &topic) && !principal.rights.allow(Action::Subscribe, &topic));
     }
 
-    // No token is accepted without its own key.
+    // Each token is refused by a verifier that only has a key for another algorithm.
     for (token, keys) in tokens.iter().zip([ec.keys(), rsa.keys(), ed.keys(), ed.keys()]) {
         assert_eq!(verifier(keys).verify(token, now()), Err(TokenError::UnknownKey));
     }
@@ -190,7 +190,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
     let longer = sign_with(&Header::new(Algorithm::HS512), &claims);
     assert_eq!(hmac_verifier().verify(&longer, now()), Err(TokenError::Algorithm));
 
-    // Keys that the header names are ignored.
+    // A token can't supply its own key: the key URL (`jku`) in its header is ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
     header.jku = Some("https://evil.example/jwks.json".to_owned());
     let other = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine")).expect("signed");
@@ -231,7 +231,7 @@ fn with_inboxes_users_write_to_all_and_read_their_own() {
     let exp = NOW_SECONDS + 60;
     let ada = rights(json!({ "exp": exp, "sub": "ada", "repl": {"subscribe": ["chat:*"]} }));
     assert_eq!(ada, [vec!["inbox:*"], vec!["chat:*", "inbox:ada"]]);
-    // No inbox for a subject that can't be a level of a topic name, nor without a subject.
+    // A user gets no inbox to read if their subject is missing, or contains `:` or `*`.
     assert_eq!(rights(json!({ "exp": exp, "sub": "a:*" })), [vec!["inbox:*"], vec![]]);
     assert_eq!(rights(json!({ "exp": exp, "sub": "*" })), [vec!["inbox:*"], vec![]]);
     assert_eq!(rights(json!({ "exp": exp })), [Vec::<&str>::new(), vec![]]);
@@ -317,7 +317,7 @@ fn a_cached_token_expires_and_is_dropped_with_its_key() {
 
 #[test]
 fn keys_for_other_purposes_are_ignored() {
-    // RFC 8037, appendix A.2, and RFC 7517, appendix A.1.
+    // The example keys are from RFC 8037, appendix A.2, and RFC 7517, appendix A.1.
     let ed = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "ed", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo" });
     let ec = json!({ "kty": "EC", "crv": "P-256", "kid": "ec", "alg": "ES256",
         "x": "MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4", "y": "4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM" });
@@ -418,7 +418,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
 
     verifier.set_keys(new.keys());
     assert_eq!(verify(&token, 101), Ok(()));
-    // Secrets are never fetched.
+    // HMAC secrets are never fetched, so an HS256 token gets a permanent error at once.
     assert_eq!(verify(&sign(&json!({ "exp": NOW_SECONDS + 60 })), 101), Err(TokenError::UnknownKey));
 }
 

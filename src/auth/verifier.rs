@@ -64,7 +64,8 @@ pub enum TokenError {
     /// No key matches the token's algorithm and `kid`.
     #[error("there is no key for the token's algorithm and `kid`")]
     UnknownKey,
-    /// The key is unknown, but the issuer may have published it. A retry succeeds, or fails permanently.
+    /// The token's key is unknown, and the issuer's keys are being fetched again. A retry after that fetch either
+    /// succeeds or gets a permanent error.
     #[error("the token's key is not known yet and is being fetched from its issuer: try again in a moment")]
     NewKey,
     /// The token was signed with another key, or was modified.
@@ -182,7 +183,8 @@ impl TokenVerifier {
         self.jwks_refresh.get().map(JwksRefresh::begin_fetch).unwrap_or_default()
     }
 
-    /// Call it once the fetched keys are [set](Self::set_keys): tokens whose keys are still missing are refused for a while.
+    /// Records that a fetch has finished. Call this once the fetched keys are [set](Self::set_keys). Tokens whose
+    /// `requested` keys are still missing are then refused for a while, without another fetch.
     pub fn end_fetch(&self, requested: UnknownKeyIds, now: Timestamp) {
         if let Some(jwks_refresh) = self.jwks_refresh.get() {
             jwks_refresh.end_fetch(requested, now);
@@ -221,8 +223,8 @@ impl TokenVerifier {
         Err(if will_fetch { TokenError::NewKey } else { TokenError::UnknownKey })
     }
 
-    /// A check value for each current key, which only the other nodes of the cluster may see. `None` if keys are fetched
-    /// from a URL, since nodes fetch them at different times.
+    /// A keyed hash of each current key, with which nodes check that they have the same keys. Only nodes of this
+    /// cluster may see the hashes. `None` if keys are fetched from a URL, since nodes fetch them at different times.
     pub(crate) fn key_check_values(&self, cluster: Uuid) -> Option<BTreeSet<u64>> {
         if self.jwks_refresh.get().is_some() { None } else { Some(self.keys().keys.check_values(cluster)) }
     }
@@ -287,8 +289,8 @@ impl TokenVerifier {
     }
 
     /// The subject of a token with a valid signature, even if the token is expired or otherwise unusable. Returns
-    /// `None` for another issuer or audience, because tenants that share a provider's keys can each have any subject
-    /// signed.
+    /// `None` for another issuer or audience: an identity provider may sign for all of its tenants with the same keys,
+    /// so another tenant could obtain a token with any subject.
     pub(crate) fn signed_subject(&self, token: &str) -> Option<String> {
         let cached_keys = self.keys_for(token).ok()?;
         if let Some(cached) = cached_keys.verified.get(Fingerprint::of(token)) {
@@ -378,7 +380,7 @@ impl TokenVerifier {
             return false;
         }
 
-        // If the token names no key, the token itself identifies the request.
+        // If the token has no `kid`, a hash of the whole token stands in for the id of the missing key.
         jwks_refresh.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
     }
 }
@@ -395,7 +397,8 @@ impl CachedKeys {
 /// The header of a token, if its algorithm is supported.
 fn header(token: &str) -> Result<Header, TokenError> {
     let header = jsonwebtoken::decode_header(token).map_err(|error| match error.kind() {
-        // serde doesn't know the algorithm: `none`, for example.
+        // An unknown algorithm, such as `none`, shows up as a JSON error. Any other JSON error in the header is
+        // therefore reported as an unsupported algorithm too.
         ErrorKind::Json(_) => TokenError::Algorithm,
         _ => TokenError::Malformed,
     })?;
