@@ -18,8 +18,8 @@ pub(crate) const ENDED_AFTER: Duration = Duration::from_secs(60);
 /// Replaces [`ENDED_AFTER`] while disk space is short.
 const ENDED_WITHOUT_SPACE_AFTER: Duration = Duration::from_secs(20);
 
-/// How long a backup waits for its node to catch up, which may take a snapshot with millions of topics. The timeout of
-/// `repl backup save` is longer.
+/// How long a backup waits for its node to catch up with the leader. The node may first have to receive a snapshot with
+/// millions of topics. The timeout of `repl backup save` is longer than this.
 const CATCH_UP_MAX: Duration = Duration::from_secs(20 * 60);
 
 /// How long a backup waits while its node is unable to catch up. This is longer than an election takes.

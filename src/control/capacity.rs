@@ -29,8 +29,8 @@ const GROWTH_DIVISOR: u64 = 4;
 /// The approximate size of a changed row in a checkpoint.
 const ROW_BYTES: u64 = 256;
 
-/// Changes may use an eighth of the available space per interval. This leaves a margin, since other nodes only report
-/// their free space every five intervals.
+/// Changes to topics may use an eighth of the available space per `TICK_INTERVAL`. This leaves a margin, since other
+/// nodes only report their free space every five ticks.
 const PORTION_DIVISOR: u64 = 8;
 
 /// The disk of a node, in bytes.
@@ -49,10 +49,11 @@ impl Disk {
         Self { spare: free.saturating_sub(disk.watermark() + unstored), ..disk }
     }
 
-    /// How many rows may change in one interval, in addition to the `changed_rows` that await a checkpoint.
+    /// How many rows of the store may change per `TICK_INTERVAL`, besides the `changed_rows` that await a checkpoint.
     ///
-    /// Half of the watermark is reserved for rewriting segments. Changes continue slowly even within that reserve, and
-    /// regardless of messages that have yet to be stored, because they may be the only way to free space.
+    /// Half of the watermark is reserved for rewriting segments. Changes, such as deleting topics, may be the only way
+    /// to free space. They therefore continue slowly even within that reserve, and no space is set aside here for
+    /// messages that have yet to be stored.
     fn portion(self, changed_rows: u64) -> u64 {
         let room = self.free.saturating_sub(changed_rows * ROW_BYTES);
         let above_reserve = room.saturating_sub(self.watermark() / 2);
@@ -60,7 +61,8 @@ impl Disk {
         usable.div_ceil(PORTION_DIVISOR * ROW_BYTES)
     }
 
-    /// The room for the log and the store. `refused_bytes` is the size of a publish that should fit.
+    /// The free space for the log and the store. Its headroom is `None` if a publish of `refused_bytes` would take the
+    /// free space below the watermark.
     pub(crate) fn room(self, refused_bytes: u64) -> FreeSpace {
         let headroom = match self.spare {
             spare if spare < COPIES * refused_bytes => Headroom::None,
@@ -80,7 +82,7 @@ impl Disk {
     }
 }
 
-/// A [`Disk`], and how much this node's log had written when it was measured.
+/// A measurement of a node's [`Disk`], with the total bytes that this node had written to its own log by then.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskReading {
     pub(crate) disk: Disk,
@@ -105,9 +107,10 @@ impl DiskReading {
 pub(crate) enum NoRoom {
     /// The disks of these voters are at their watermark, and the remaining voters are not a majority.
     Disks(Vec<NodeId>),
-    /// Only a minority of the disks is at its watermark, but these voters are down. Their return ends the shortage.
+    /// These voters are down, and others are short of disk space, so the rest are not a majority. Publishes can resume
+    /// when the listed voters return.
     VotersDown(Vec<NodeId>),
-    /// All topics together are at this limit, in bytes.
+    /// The total size of all topics has reached `--max-total-bytes`, whose value this holds.
     Total(u64),
 }
 
@@ -121,13 +124,13 @@ pub(super) fn is_full(member: &Member, written: u64) -> bool {
     member.disk.is_some_and(|reading| written > reading.full_at())
 }
 
-/// How much the log can write before any voter's disk reaches its watermark.
+/// The total bytes that this node's log will have written when the first voter's disk reaches its watermark.
 pub(crate) fn first_full_at(cluster: &ClusterState) -> u64 {
     cluster.voters().filter_map(|voter| voter.disk).map(DiskReading::full_at).min().unwrap_or(u64::MAX)
 }
 
-/// Why the log may not reach a total of `written` bytes, or `None` if it may. If no disk is full, a missing majority is
-/// left for Raft to report.
+/// Checks that a majority of the voters still has disk space once the log has written a total of `written` bytes, and
+/// returns the reason if not. If voters are down but no disk is full, returns `None`: Raft reports that failure.
 pub(crate) fn disk_shortage(cluster: &ClusterState, written: u64) -> Option<NoRoom> {
     let full = cluster.voter_ids(|voter| replicates(voter) && is_full(voter, written));
     if full.is_empty() || cluster.has_majority(|voter| replicates(voter) && !is_full(voter, written)) {
@@ -139,8 +142,9 @@ pub(crate) fn disk_shortage(cluster: &ClusterState, written: u64) -> Option<NoRo
     }
 }
 
-/// The largest [portion](Disk::portion) that a majority has room for. Rows that await a checkpoint are only known for
-/// this node.
+/// The largest [number of row changes](Disk::portion) for which a majority of the voters has disk space.
+/// `own_changed_rows` counts this node's rows that await a checkpoint. Other nodes don't report theirs, so zero is
+/// assumed.
 pub(crate) fn portion_of_majority(cluster: &ClusterState, own_changed_rows: u64) -> u64 {
     let portion = |voter: &Member| {
         if !replicates(voter) {

@@ -20,7 +20,7 @@ pub(crate) struct ClusterState {
     pub(crate) now: Instant,
     /// The id of this node.
     pub(crate) node: NodeId,
-    /// Includes this node, unless it is still joining.
+    /// The nodes of the cluster. They include this node, unless it is still joining.
     pub(crate) members: Vec<Member>,
     pub(crate) local: LocalState,
 }
@@ -60,19 +60,19 @@ pub(crate) struct Member {
     pub(crate) id: NodeId,
     pub(crate) addresses: ClusterNode,
     pub(crate) kind: NodeKind,
-    /// A node has the role of leader only while this node is in contact with it.
+    /// The member's Raft role. It is `Leader` only while the local node is in contact with that leader.
     pub(crate) role: Role,
     pub(crate) state: NodeState,
     /// The time since the node last sent any traffic.
     pub(crate) silence: Duration,
-    /// The time since the node last responded to a poll.
+    /// The time since the node last responded to a status request.
     pub(crate) status_age: Duration,
     /// Why the node doesn't respond. `None` if it does.
     pub(crate) down_reason: Option<DownReason>,
-    /// `None` if the node has not responded since this one was started.
+    /// The member's last status, or `None` if it has not responded since the local node started.
     pub(crate) status: Option<Arc<Status>>,
-    /// The node's last health report, or `None` if its release sends none. For this node, only the fields about waiting
-    /// clients are set.
+    /// The member's last health report, or `None` if its release sends none. In the local node's own entry, only the
+    /// fields about waiting clients are set.
     pub(crate) report: Option<Arc<HealthReport>>,
     /// How many messages the node was behind the most advanced one when it responded.
     pub(crate) lag: u64,
@@ -87,9 +87,9 @@ pub(crate) struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     Up,
-    /// The node has missed two polls, or has not responded yet.
+    /// The node has missed two status requests, or has not responded yet.
     Suspect,
-    /// The node has been silent for three seconds, or has missed two polls after it began to drain.
+    /// The node has been silent for three seconds, or has missed two status requests after it began to shut down.
     Down,
     /// The node responds, but is about to stop.
     Draining,
@@ -163,7 +163,7 @@ impl ClusterState {
     /// The current term, if this node is its leader and can't commit.
     pub(crate) fn stalled_term(&self) -> Option<u64> {
         let local = &self.local;
-        // With a long election timeout, the failure detector notices lost voters before Raft does.
+        // Check for silent voters too, because with a long election timeout Raft is slow to notice a lost majority.
         let has_quorum = !local.is_leaderless && self.has_majority(|voter| !voter.is_lost());
         let can_commit = has_quorum && local.can_store() && !local.are_commits_stalled;
         if self.is_leader() && !can_commit { Some(local.raft.term) } else { None }
@@ -177,7 +177,7 @@ impl LocalState {
 }
 
 impl Member {
-    /// A node that was not polled yet.
+    /// Creates a member that has not been asked for its status yet, and so counts as suspect.
     pub(crate) fn new(id: NodeId, addresses: ClusterNode, kind: NodeKind, role: Role) -> Self {
         Self {
             id,
@@ -229,7 +229,7 @@ impl Member {
         })
     }
 
-    /// Whether the node's last report matches.
+    /// Whether the node has sent a health report, and its last one satisfies `matches`.
     pub(crate) fn reports(&self, matches: impl FnOnce(&HealthReport) -> bool) -> bool {
         self.report.as_deref().is_some_and(matches)
     }

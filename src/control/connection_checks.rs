@@ -18,7 +18,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of a check. It exceeds the handshake's own timeout, which gives a more specific error.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How many checks must fail in a row. A restart or a lost packet may fail a single one.
+/// How many checks must fail in a row before that is reported. A restart or a lost packet may fail a single check.
 const FAILURES_MIN: u64 = 3;
 
 // The manual promises that all nodes show a failure within 30 s.
@@ -51,10 +51,10 @@ pub(crate) fn check_targets(cluster: &ClusterState) -> impl Iterator<Item = &Mem
     cluster.others().filter(|node| node.is_voter() && node.responds())
 }
 
-/// The findings about the failures that all nodes report, by the node that is blamed.
+/// Turns the connection failures that the nodes report into findings, keyed by the node that is blamed for each.
 ///
-/// A blamed voter doesn't count for the failure tolerance. Each failure is blamed on only one of its two ends, which is
-/// enough for the remaining voters to be fully connected.
+/// A blamed voter is left out when computing how many more voters may fail. Only one end of each failed connection is
+/// blamed, since the voters that remain can then all connect to each other.
 pub(super) fn connection_findings(cluster: &ClusterState) -> BTreeMap<NodeId, Finding> {
     let mut failures = Vec::new();
     for caller in cluster.members.iter().filter(|node| node.responds()) {

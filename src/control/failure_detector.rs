@@ -16,14 +16,15 @@ use super::{ClusterState, Member, NodeState};
 use crate::domain::{NodeId, Position};
 use crate::health::{DownReason, StartPhase};
 
-/// A shorter time without leader contact is just an election.
+/// A node counts as leaderless after this long without contact with a leader. An ordinary election takes less time.
 pub(super) const LEADERLESS_AFTER: Duration = Duration::from_millis(1_500);
 
-/// A leader that has committed none of its entries for this long is stalled: by default, their writes have timed out.
+/// A leader counts as stalled if it has pending entries and commits none for this long. With the default write timeout,
+/// the writes in those entries have timed out by then.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// A node that lags and has applied no entry for this long isn't merely slow. It may still get the leader's heartbeats, for
-/// example if it has no room for a snapshot.
+/// A node's replication counts as stalled if the node lags and applies no entry for this long. Such a node may still
+/// get the leader's heartbeats, for example if it has no room for a snapshot.
 const REPLICATION_STALLED_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -40,7 +41,7 @@ pub(crate) struct FailureDetector {
     applied: u64,
 }
 
-/// A successful poll.
+/// A peer's reply to a status request.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: Arc<Status>,
@@ -133,7 +134,8 @@ impl FailureDetector {
         }
     }
 
-    /// Records whether a node says that it is starting. If it does, that explains its failures so far.
+    /// Records the start-up phase that a node reports, if any. A starting node isn't expected to accept calls, so the
+    /// earlier failures to connect to it are forgotten.
     pub(crate) fn record_start_phase(&mut self, node: NodeId, phase: Option<StartPhase>) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.start_phase = phase;
@@ -149,7 +151,7 @@ impl FailureDetector {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let unreachable_since = *peer.unreachable_since.get_or_insert(now);
 
-        // The last traffic of a node that exits may still be on its way.
+        // Ignore traffic that arrived just after the first failure: the node may have sent it before exiting.
         if heard.is_some_and(|heard| heard > unreachable_since + POLL_INTERVAL) {
             peer.one_way = Some(cause);
         }
@@ -265,13 +267,14 @@ mod tests {
     struct Scenario {
         detector: FailureDetector,
         cluster: ClusterState,
-        /// Whether the peer keeps sending traffic, and when it last did.
+        /// Whether the peer keeps sending traffic.
         sends: bool,
+        /// When the peer last sent traffic.
         heard: Option<Instant>,
     }
 
     impl Scenario {
-        /// The peer has just responded.
+        /// Creates a cluster of two nodes, in which the peer has just responded to a status request.
         fn new(draining: bool, sends: bool) -> Self {
             let cluster = cluster("uu");
             let mut detector = FailureDetector::new(cluster.now);

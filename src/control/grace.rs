@@ -1,14 +1,16 @@
-//! When absent users leave: their grace period runs only while their clients can come back.
+//! Decides when absent presence members are removed. Their grace period runs only while their clients can reconnect.
 //!
-//! A client that lost its stream through a fault needs a *return time* first, to notice that and to sit out its backoff. It
-//! begins when a node is lost, and anew after each *outage*: a time in which this node refused streams, or was suspended.
-//! The leader then removes the members of a lost node, and each node its own absent members.
+//! A client that lost its stream through a fault first gets a *return time*, to notice the loss and to wait out its
+//! backoff. The return time begins when a node is lost, and again after each *outage*: a time in which this node
+//! refused streams, or was suspended. After the return time and the grace period, the leader removes the members of a
+//! lost node, and each node removes its own absent members.
 //!
-//! No grace period ends while clients *queue* at any node, since an absent member may be among them. That is while the node as a
-//! whole turns streams away. Likewise, a grace period doesn't end before the users who had arrived by then are authenticated and
-//! listed. The limits of a single user or address delay nobody's leave.
+//! Clients *queue* while a node as a whole turns streams away. Grace periods are extended while clients queue at any
+//! node, since an absent member may be among them. Likewise, a grace period doesn't end before the users who had
+//! connected by then are authenticated and listed. Rejections by a per-user or per-address limit extend no grace
+//! period.
 //!
-//! Every node keeps these times, since any may lead next. None of them is in the log.
+//! Every node tracks these times, since any node may become the leader. They are not stored in the log.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -21,10 +23,12 @@ use super::readiness::serves_streams;
 use super::timing::{DOWN_AFTER, RETURN_SHORT};
 use crate::domain::NodeId;
 
-/// Streams that end this soon after an outage count as lost in it: a node that was suspended has yet to read its sockets.
+/// An outage counts as over only after this node has served streams again for this long. A node that was suspended
+/// needs that time to read its sockets, and to notice which streams it has lost.
 const OUTAGE_SETTLES_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest that queues keep an absent member, since strangers can cause them.
+/// The longest that waiting clients can delay the removal of an absent presence member. Without a limit, anybody could
+/// keep members listed by overloading a node.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// Decides when the grace periods of absent users are over.
@@ -34,17 +38,19 @@ pub(crate) struct Grace {
     period: Duration,
     /// The return time if a node is silent, or after an outage of [`DOWN_AFTER`].
     long: Duration,
-    /// The time, the term and this node's total pauses at the last step.
+    /// The time of the last call of `step`.
     observed: Instant,
+    /// The Raft term at the last step.
     term: u64,
+    /// The total time for which this node had been suspended, as of the last step.
     paused: Duration,
     outage: Option<Outage>,
-    /// When clients last queued at any node.
+    /// The last time that any node reported clients waiting to connect.
     queue_seen: Option<Instant>,
-    /// The longest that a pending user may have waited at any node.
+    /// An upper bound on how long a user at any node has been waiting to be authenticated or listed as present.
     pending_for: Duration,
     nodes: BTreeMap<NodeId, OtherNode>,
-    /// By when the clients that were away at this node's start can be back.
+    /// The time by which clients that were disconnected when this node started can have reconnected.
     back_after_start: Instant,
 }
 
@@ -56,7 +62,8 @@ struct Outage {
 
 #[derive(Debug)]
 struct OtherNode {
-    /// For a lost node, what it was at first: a machine that restarts has not closed its old connections.
+    /// Whether the node is up, or else how it was first lost. `Silent` never changes to `Exited`: a rebooted machine
+    /// refuses new connections, but has not closed its old ones, so its clients may still be waiting.
     contact: Contact,
     back_by: Instant,
 }
@@ -64,9 +71,9 @@ struct OtherNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contact {
     Up,
-    /// Its process has ended, so its clients know.
+    /// The node's process has ended, which closed its connections, so its clients know that they must reconnect.
     Exited,
-    /// It doesn't respond, or was removed from the cluster. Its clients may still wait for it.
+    /// The node doesn't respond, or was removed from the cluster. Its clients may still be waiting on dead connections.
     Silent,
 }
 
@@ -86,8 +93,8 @@ impl Grace {
         }
     }
 
-    /// `with_members` are the nodes for which the state lists members. If an outage has just ended, returns until when the
-    /// members who are absent now must be kept.
+    /// Updates the deadlines from the cluster's state. `with_members` lists the nodes that have presence members. If
+    /// this node has just recovered from an outage, returns the time until which absent members must stay listed.
     pub(crate) fn step(&mut self, cluster: &ClusterState, with_members: &[NodeId]) -> Option<Instant> {
         let ClusterState { now, ref local, .. } = *cluster;
         let pause = local.paused.saturating_sub(mem::replace(&mut self.paused, local.paused));
@@ -109,7 +116,8 @@ impl Grace {
         Some(back_by + self.period)
     }
 
-    /// The grace periods that have ended by this time are over. `None` during an outage.
+    /// The cutoff for removing absent members: their grace period must have ended by this time. It lies in the past
+    /// while clients are waiting to connect or to be listed. `None` during an outage, when nobody is removed.
     pub(crate) fn expired_by(&self) -> Option<Instant> {
         let has_queue = self.queue_seen.is_some_and(|seen| self.observed <= seen + self.period);
         let wait = if has_queue { QUEUE_WAIT_MAX } else { self.pending_for.min(QUEUE_WAIT_MAX) };
@@ -122,7 +130,8 @@ impl Grace {
         lost.is_some_and(|node| Some(node.back_by + self.period) <= self.expired_by())
     }
 
-    /// How long the clients of each node need if it starts now. Unknown during an outage.
+    /// For each other node, how long its clients would need to reconnect if that node restarted now. Yields nothing
+    /// while this node has an outage.
     pub(crate) fn after_restart(&self) -> impl Iterator<Item = (NodeId, Duration)> {
         let nodes = self.nodes.iter().filter(|_| self.outage.is_none());
         nodes.map(|(id, node)| (*id, node.back_by.duration_since(self.observed).max(self.return_time())))
@@ -150,14 +159,15 @@ impl Grace {
                 node.contact = contact;
             }
         }
-        // It took this long to notice.
+        // A node only counts as lost after `DOWN_AFTER`, so its clients have already had that long to reconnect.
         let back_by = now + self.return_time().saturating_sub(DOWN_AFTER);
         for (_, node) in self.nodes.iter_mut().filter(|(id, _)| lost.contains(id)) {
             node.back_by = node.back_by.max(back_by);
         }
     }
 
-    /// Any client may try a silent node on its way.
+    /// How long clients may need to reconnect. While any node is silent, all clients get the long time, because each
+    /// may try that node first and wait for a timeout.
     fn return_time(&self) -> Duration {
         if self.nodes.values().any(|node| node.contact == Contact::Silent) { self.long } else { RETURN_SHORT }
     }
@@ -167,7 +177,7 @@ impl Grace {
     }
 }
 
-/// The contact with the other nodes, and with removed nodes that still have members.
+/// The `Contact` state of each other node, including removed nodes that still have presence members.
 fn contacts(cluster: &ClusterState, with_members: &[NodeId]) -> BTreeMap<NodeId, Contact> {
     let contact = |id| match cluster.member(id) {
         Some(member) if !member.is_lost() => Contact::Up,
@@ -199,7 +209,8 @@ mod tests {
             Self { grace: Grace::new(&cluster, PERIOD, RETURN_LONG, cluster.now), cluster }
         }
 
-        /// Returns the return time in seconds, if an outage has ended with the last second.
+        /// Runs one step per second. If the last step ends an outage, returns the seconds that clients get to
+        /// reconnect.
         fn run(&mut self, seconds: u64) -> Option<u64> {
             let mut kept_until = None;
             for _ in 0..seconds {
@@ -209,7 +220,7 @@ mod tests {
             kept_until.map(|until| (until - PERIOD - self.cluster.now).as_secs())
         }
 
-        /// Counts from the next step on.
+        /// The seconds from the next step until the presence members of `NODE` may be removed, if fewer than 200.
         fn seconds_until_overdue(&mut self) -> Option<u64> {
             (0..200).find(|_| {
                 self.run(1);
@@ -220,7 +231,7 @@ mod tests {
 
     #[test]
     fn users_of_a_lost_node_have_longer_if_any_node_is_silent() {
-        // Three seconds have passed when a node counts as lost.
+        // The expected times are three seconds short, because a node has been silent that long when it counts as lost.
         for (nodes, seconds) in
             [("uxu", Some(22)), ("uqu", Some(67)), ("uxquu", Some(67)), ("u", Some(67)), ("usq", None)]
         {

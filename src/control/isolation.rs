@@ -22,15 +22,18 @@ use crate::health::DownReason;
 /// How long a problem must last before clients are asked to move.
 const ASK_AFTER: Duration = Duration::from_secs(5);
 
-/// Clients spread their moves over a third of this window.
+/// The time that clients are given to move to another node. Each waits a random delay of up to a third of it, so that
+/// they don't all reconnect at once.
 pub(crate) const ASK_WINDOW: Duration = Duration::from_secs(3);
 
 /// How long a problem must last before streams are closed, if another node is known to be ready.
 const CLOSE_AFTER: Duration = Duration::from_secs(10);
 
-// No client is asked to move because of a mere election, or because of the outdated report of a dead node.
+// `ASK_AFTER` must outlast an election plus the time for which a dead node's last report is still trusted, so that
+// neither makes clients move.
 const _: () = assert!(ASK_AFTER.as_millis() > LEADERLESS_AFTER.as_millis() + SUSPECT_AFTER.as_millis());
-// Presence members move before their grace period ends, even if a firewall makes this node look as if it had exited.
+// Presence members must move before the leader can remove them. The leader allows only `RETURN_SHORT` for reconnecting
+// if a firewall makes this node look as if it had exited.
 const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < RETURN_SHORT.as_secs());
 const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < CLOSE_AFTER.as_secs());
 
@@ -56,9 +59,9 @@ pub(crate) struct Evacuation {
 pub(crate) struct Isolation {
     closes_when_cut_off: bool,
     unwritable: Stopwatch,
-    /// Runs while this node can't deliver, and another node might.
+    /// How long this node has been unable to deliver messages while another node might be able to.
     possibly_left_behind: Stopwatch,
-    /// Runs while this node can't deliver, and another node is ready.
+    /// How long this node has been unable to deliver messages while another node is known to be ready.
     certainly_left_behind: Stopwatch,
     /// The index of the last applied entry at the previous step.
     applied: u64,
@@ -72,7 +75,7 @@ impl Isolation {
 
     /// Returns the decision only if it has changed, since announcing it wakes all streams.
     pub(crate) fn step(&mut self, cluster: &ClusterState) -> Option<Evacuation> {
-        // A stopping node drains all of its streams, and no decision may replace that.
+        // A stopping node is already moving all of its streams away, and a new decision would override that.
         if cluster.local.is_stopping {
             return None;
         }
@@ -135,7 +138,7 @@ fn is_out_of_reach(node: &Member) -> bool {
 /// Measures how long a condition has held without interruption. Pauses of this process don't count.
 #[derive(Debug, Default)]
 struct Stopwatch {
-    /// When the condition began, and the node's total pauses at that time.
+    /// When the condition began to hold, and for how long the process had been suspended in total by then.
     started: Option<(Instant, Duration)>,
 }
 
@@ -161,7 +164,8 @@ mod tests {
 
     type Timeline = Vec<(u32, StreamAction)>;
 
-    /// The cluster as node 1 sees it without contact to a leader. The extra letter `n` is a node that is up but not ready.
+    /// The cluster as node 1 sees it without contact with a leader. `nodes` has one letter per node, as for
+    /// `testing::cluster`. The additional letter `n` is a node that is up but not ready.
     fn leaderless(nodes: &str) -> ClusterState {
         let mut cluster = cluster(nodes);
         cluster.members[0].role = Role::Follower;
@@ -178,7 +182,7 @@ mod tests {
         cluster
     }
 
-    /// The seconds at which the action changes, for members and for other streams.
+    /// Simulates 100 s. Returns when the action changes for the streams of presence members, and for all other streams.
     fn timelines(mut isolation: Isolation, state_at: impl Fn(u32) -> ClusterState) -> [Timeline; 2] {
         let start = Instant::now();
         let mut timelines = [Timeline::new(), Timeline::new()];
@@ -194,7 +198,7 @@ mod tests {
         timelines
     }
 
-    /// The timeline of other streams on a node that has the option to close them.
+    /// When the action changes for streams without presence, on a node with `closes_when_cut_off` set.
     fn others(state_at: impl Fn(u32) -> ClusterState) -> Timeline {
         let [_, others] = timelines(Isolation::new(true), state_at);
         others

@@ -35,7 +35,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Takes a sample, and returns the events since the last one. `removed` are all former members.
+    /// Samples the cluster's health and load, and returns the new events. `removed` lists all former nodes.
     pub(crate) fn step(
         &mut self,
         cluster: &ClusterState,
@@ -113,7 +113,7 @@ impl Monitor {
     }
 
     fn observations(&self, cluster: &ClusterState, clocks: &ClockOffsets) -> Observations {
-        // The position of the newest message a few seconds ago.
+        // A node only counts as lagging if it is behind this position, which was the newest one a few seconds ago.
         let lag_threshold = self.history.lag_threshold_position();
         let connection_findings = connection_findings(cluster);
 
@@ -164,8 +164,8 @@ pub(crate) fn failed_links(cluster: &ClusterState) -> BTreeMap<u64, LinkFailure>
     cluster.others().filter_map(|peer| Some((peer.id.get(), failure(peer)?))).collect()
 }
 
-/// Why a node doesn't respond. This also consults the other nodes' reports: a joining node calls only its seed and the
-/// leader, so they may be the only ones to know that it is running.
+/// Why a node doesn't respond. This also consults the other nodes' reports: a joining node calls only its `--join`
+/// address and the leader, so those two may be the only nodes to know that it is running.
 fn down_reason(cluster: &ClusterState, member: &Member) -> Option<DownReason> {
     let own = member.down_reason.clone()?;
     if matches!(own, DownReason::Starting(_)) {
@@ -178,8 +178,9 @@ fn down_reason(cluster: &ClusterState, member: &Member) -> Option<DownReason> {
     Some(one_way.map_or(own, |failure| DownReason::OneWay(failure.cause.clone())))
 }
 
-/// The finding about a node that can't call a voter although this node can. A report may be older than that voter's restart, so
-/// the link counts as broken only if it works one way, or if both ends say so.
+/// The finding if `caller` reports that it can't call a voter that responds to this node. The report may date from when
+/// the voter was down. It is therefore believed only if the voter's own calls reach `caller`, or if the voter reports
+/// the failure too.
 fn link_finding(cluster: &ClusterState, caller: &Member) -> Option<Finding> {
     let report = caller.report.as_ref()?;
     if report.leaderless {

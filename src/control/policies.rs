@@ -15,7 +15,8 @@ use crate::health::Finding;
 /// The delay before a refused policy is proposed again. Each attempt adds an entry to the Raft log.
 const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(5);
 
-/// A rollout that reaches no further node within so many drain windows has stalled.
+/// A disagreement about the declared policies is reported once the same nodes have differed for this many drain
+/// windows. A drain window is the time that a stopping node takes to move its streams away.
 const STALLED_AFTER_WINDOWS: u32 = 6;
 
 #[derive(Debug)]

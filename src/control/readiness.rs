@@ -36,7 +36,7 @@ pub enum NotReady {
     Stopping,
 }
 
-/// Why a readiness probe fails: [`NotReady`], and the reasons that it has no variant for.
+/// Why a readiness probe fails. This extends [`NotReady`] with further reasons.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub(crate) enum ProbeFailure {
     #[error(transparent)]
@@ -86,7 +86,8 @@ pub(crate) fn readiness(cluster: &ClusterState) -> Result<(), NotReady> {
     Ok(())
 }
 
-/// Whether this node opens streams. Its data is correct even if it lags behind the leader, so making progress is enough.
+/// Whether this node accepts new streams. Unlike `readiness`, this allows the node to lag behind the leader as long as
+/// it makes progress, since its streams are then late but still correct.
 pub(crate) fn serves_streams(cluster: &ClusterState) -> Result<(), NotReady> {
     match readiness(cluster) {
         Err(NotReady::CatchingUp { .. }) if !cluster.local.is_replication_stalled => Ok(()),
@@ -110,7 +111,8 @@ impl Rollout {
         Self { has_joined, is_done: false }
     }
 
-    /// Answers a readiness probe: this node [serves](readiness), and the next one may be stopped.
+    /// Answers a readiness probe. It succeeds if this node [serves](readiness), and a rolling restart may go on to stop
+    /// the next node.
     pub(crate) fn probe(&mut self, cluster: &ClusterState) -> Result<(), ProbeFailure> {
         match readiness(cluster) {
             Ok(()) => self.step(cluster),
@@ -120,7 +122,7 @@ impl Rollout {
         }
     }
 
-    /// The finding of a node that holds back a rollout because voters are down, and not merely late to respond.
+    /// The finding if this node holds back a rolling restart because a voter is down. A merely slow voter causes none.
     pub(crate) fn finding(&mut self, cluster: &ClusterState) -> Option<Finding> {
         let Err(ProbeFailure::RolloutHeld { .. }) = self.step(cluster) else { return None };
         let down = cluster.voters().find(|voter| voter.state == NodeState::Down)?;

@@ -41,7 +41,7 @@ pub(crate) enum Action {
 /// Sends streams to each ephemeral node that becomes ready.
 #[derive(Debug, Default)]
 pub(crate) struct Rebalancer {
-    /// The ephemeral members that have been ready.
+    /// The ephemeral nodes that have been seen ready before, so that each starts a rebalancing only once.
     seen_ready: BTreeSet<NodeId>,
     /// The maximum number of streams to move per round. `None` while no new node needs streams.
     round_max: Option<u64>,
@@ -67,7 +67,8 @@ impl Rebalancer {
         let round_max = self.round_max?;
         let shares = Shares::among(cluster.others().filter(|node| node.kind != NodeKind::Learner).chain([own]));
         if !shares.is_uneven(own, is_ready) {
-            // A new node that is merely late to respond may still need streams.
+            // End the rebalancing only if all known ephemeral nodes are ready. One that is merely late to respond may
+            // still need streams.
             if ready == self.seen_ready {
                 self.round_max = None;
             }
@@ -102,7 +103,8 @@ pub(crate) fn rebalance(cluster: &ClusterState) -> Option<Transfer> {
 }
 
 /// The nodes to which a stopping node may send its streams. Permanent learners may be far away, so they are the second
-/// choice. Suspect nodes are a last resort, needed because all nodes are suspect to one that has just started.
+/// choice. Nodes that haven't responded lately (`Suspect`) are the last resort, because a node that has just started
+/// has not heard from any other yet.
 pub(crate) fn drain_targets(cluster: &ClusterState) -> Vec<&Member> {
     let rank = |node: &Member| match node.state {
         NodeState::Up if node.kind != NodeKind::Learner => Some(1),
@@ -114,7 +116,8 @@ pub(crate) fn drain_targets(cluster: &ClusterState) -> Vec<&Member> {
     cluster.others().filter(|node| rank(node) == Some(best)).collect()
 }
 
-/// The URLs of the [`drain_targets`] that have at most about their share, so that no node ends up with most streams.
+/// The URLs of the [`drain_targets`] that aren't clearly above their fair share of streams, so that no node ends up
+/// with most of the streams.
 pub(crate) fn drain_targets_with_room(cluster: &ClusterState) -> Vec<String> {
     let shares = Shares::among(drain_targets(cluster).into_iter());
     urls(shares.nodes.iter().copied().filter(|node| shares.surplus(node) <= shares.tolerance(node)))
@@ -125,7 +128,7 @@ pub(crate) fn urls<'a>(nodes: impl IntoIterator<Item = &'a Member>) -> Vec<Strin
     nodes.into_iter().map(|node| node.addresses.client.clone()).collect()
 }
 
-/// The fair shares of a group of nodes that are up.
+/// Computes each node's fair share of a group's streams, in proportion to its cores. Only nodes that are up count.
 struct Shares<'a> {
     nodes: Vec<&'a Member>,
     streams: u64,
@@ -142,8 +145,9 @@ impl<'a> Shares<'a> {
         }
     }
 
-    /// Whether `own` has clearly too many streams, or a target has clearly too few. The second test is for large
-    /// clusters, where each node's surplus is within its tolerance.
+    /// Whether streams should move: `own` has clearly too many and a target has too few, or a target has clearly too
+    /// few. The second case is for large clusters, where even an empty node leaves the others only slightly above their
+    /// share.
     fn is_uneven(&self, own: &Member, is_target: impl Fn(&Member) -> bool) -> bool {
         let has_too_many = self.surplus(own) > self.tolerance(own);
         let mut targets = self.nodes.iter().filter(|node| is_target(node));

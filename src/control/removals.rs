@@ -20,13 +20,14 @@ impl Removals {
         self.0.insert(node, if responds { Some(now + REMOVAL_GRACE) } else { None });
     }
 
-    /// Records a removed node. If it was never observed as a member, it gets the full grace period, since it may only
-    /// just have been removed.
+    /// Records a removed node. If it was never observed as a member, it may only just have been removed, so it gets all
+    /// of `REMOVAL_GRACE` to learn of that.
     pub(super) fn observe_removed(&mut self, node: NodeId, now: Instant) {
         self.0.entry(node).or_insert(Some(now + REMOVAL_GRACE));
     }
 
-    /// Records that a node was told of its removal. Returns whether it had come back.
+    /// Records that a node was told of its removal. Returns true if the node must have been restarted after its
+    /// removal, rather than removed while it was running.
     pub(super) fn notify(&mut self, node: NodeId, now: Instant) -> bool {
         let Some(grace_until) = self.0.insert(node, None) else { return false };
         grace_until.is_none_or(|until| until <= now)

@@ -26,7 +26,8 @@ pub(crate) struct Status {
     pub(crate) connections: u64,
     pub(crate) version: String,
     pub(crate) draining: bool,
-    /// The newest data format that the node can read. Sent after the status; 0 if its release omits it.
+    /// The newest data format that the node can read, or 0 if its release doesn't say. Serde skips this field because
+    /// it is sent separately, after the status.
     #[serde(skip)]
     pub(crate) format: u8,
 }
@@ -41,7 +42,8 @@ pub(crate) struct HealthReport {
     pub(crate) ready: bool,
     /// The node has turned away clients that have yet to return.
     pub(crate) overloaded: bool,
-    /// The node expects clients to connect whose users don't count as present yet.
+    /// Whether the node expects more clients to connect. Absent presence members may be among them, so their removal is
+    /// delayed.
     pub(crate) expects_clients: bool,
     /// How long the node's oldest pending user has waited to be authenticated, or to be listed as a presence member.
     pub(crate) longest_user_wait: Option<Duration>,
@@ -60,22 +62,25 @@ pub(crate) struct HealthReport {
     pub(crate) counters: Option<Counters>,
     /// How many of the node's connections may carry streams.
     pub(crate) stream_connections_max: Option<u64>,
-    /// The newest format version of each other node, by its id.
+    /// The newest data format that each other node is known to read, by node id.
     pub(crate) formats: BTreeMap<u64, u8>,
-    /// The node's [upgrade times](super::upgrade::UpgradeTimes) for format 10, and for the newest format that it can
-    /// read.
+    /// The [last time](super::upgrade::UpgradeTimes) that the cluster is known to have run a release that can't read
+    /// data format 10.
     pub(crate) upgraded_at: Option<Timestamp>,
+    /// Like `upgraded_at`, but for the newest data format that the node can read.
     pub(crate) upgraded_to_newest_at: Option<Timestamp>,
     pub(crate) disk: Option<Disk>,
-    /// See [`Grace::after_restart`](super::grace::Grace::after_restart).
+    /// How long each other node's clients would need to reconnect if it restarted now, by node id. See
+    /// [`Grace::after_restart`](super::grace::Grace::after_restart).
     pub(crate) return_times: BTreeMap<u64, Duration>,
-    /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
+    /// The [settings](crate::node::NodeSettings::shared) that must be the same on all nodes, by flag.
     pub(crate) settings: BTreeMap<String, String>,
     /// The node's access settings. Older versions don't send them.
     pub(crate) access: Option<AccessSettings>,
     /// The digest of the policies that the node declares, if any.
     pub(crate) policies: Option<[u8; 8]>,
-    /// The digest of the stable part of a received report. Older versions send none.
+    /// In a received report, a hash of the fields that rarely change. The next request includes it, so that those
+    /// fields are only sent again if they have changed. Older versions send none.
     #[serde(skip)]
     pub(crate) digest: Option<[u8; 8]>,
 }
@@ -84,7 +89,7 @@ pub(crate) struct HealthReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LinkFailure {
-    /// The peer's own calls arrive, so it is certainly running.
+    /// Whether the peer's own calls still arrive, which proves that it is running.
     pub(crate) is_one_way: bool,
     /// The peer address that was called, and the error.
     pub(crate) cause: String,
@@ -94,7 +99,7 @@ pub(crate) struct LinkFailure {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Asker {
     pub(crate) node: NodeId,
-    /// The [digest](HealthReport::digest) of the last report that it got from the receiver.
+    /// The [digest](HealthReport::digest) of the last report that the asking node got from the node that it asks.
     pub(crate) known: Option<[u8; 8]>,
 }
 
@@ -102,7 +107,7 @@ pub(crate) struct Asker {
 /// whole reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Readings {
-    /// The digest of the report's stable part.
+    /// A hash of the rest of the report, which rarely changes.
     digest: Option<[u8; 8]>,
     counters: Option<Counters>,
     disk: Option<Disk>,
@@ -111,14 +116,15 @@ pub(crate) struct Readings {
 }
 
 impl HealthReport {
-    /// An upper bound for the connections with streams: over HTTP/2, many streams share one.
+    /// How many connections carry streams, and their limit. The count is an upper bound, because many streams may share
+    /// one HTTP/2 connection.
     pub(crate) fn stream_connections(&self) -> Option<StreamConnections> {
         let counters = self.counters.as_ref()?;
         Some(StreamConnections { open: counters.streams.min(counters.connections), max: self.stream_connections_max? })
     }
 
-    /// Splits the report for sending, into the JSON of its stable part and the readings. The JSON is empty if the asker
-    /// already has it.
+    /// Splits the report for sending: into JSON for the fields that rarely change, and `Readings` for the others. The
+    /// JSON is empty if the asking node already has it.
     pub(crate) fn split(mut self, asker: Option<Asker>) -> (String, Option<Readings>) {
         let to_json = |report: &Self| serde_json::to_string(report).expect("the report serializes to JSON");
         let Some(Asker { node, known }) = asker else { return (to_json(&self), None) };

@@ -8,8 +8,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the cluster state is published. A new node and a leader that can't commit are also polled this often.
 pub(crate) const TICK_INTERVAL: Duration = POLL_INTERVAL.checked_div(5).expect("the divisor is not zero");
 
-/// The timeout of a poll. A connection to a distant node takes several round trips to open: with a shorter timeout, every
-/// attempt would be closed before its first reply.
+/// The timeout of a status request. A connection to a distant node takes several round trips to open: with a shorter
+/// timeout, every attempt would be closed before its first reply.
 pub(crate) const POLL_TIMEOUT: Duration = POLL_INTERVAL.saturating_mul(2);
 
 /// A node that has not responded for this long is suspect, and its last status no longer holds.

@@ -22,7 +22,7 @@ const STEP_MS: u64 = 60_000;
 /// The last times at which a release that can't read a format is known to have run in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UpgradeTimes {
-    /// The time for format 10, which also applies to all earlier formats.
+    /// The last time that a release ran which can't read data format 10. Earlier formats use this time too.
     pub(crate) to_10: Timestamp,
     pub(crate) to_newest: Timestamp,
 }
@@ -66,13 +66,14 @@ impl UpgradeTimes {
         }
     }
 
-    /// The time before which a format doesn't begin automatically.
+    /// The earliest time at which a data format may be enabled automatically.
     pub(crate) fn held_until(self, format: FormatVersion) -> Timestamp {
         let upgraded_at = if format <= FORMAT_10 { self.to_10 } else { self.to_newest };
         upgraded_at.plus(WAIT)
     }
 
-    /// Fills in missing times with `now`, rounded up. A time is only missing if a release can't read that format.
+    /// Fills in missing times with `now`, rounded up, which restarts the wait before the format is enabled. A time is
+    /// missing if it would come from a release that can't read that format, or after a restore from a backup.
     fn or_now(to_10: Option<Timestamp>, to_newest: Option<Timestamp>, now: Timestamp) -> Self {
         let now = Timestamp::from_millis(now.as_millis().next_multiple_of(STEP_MS));
         let to_10 = to_10.unwrap_or(now);
@@ -80,8 +81,9 @@ impl UpgradeTimes {
     }
 }
 
-/// Whether a node can read a format, if that is known. For a node that has not responded since this one was started, the lowest
-/// format that any node remembers counts: it may have been downgraded.
+/// Whether `member` can read a data format, or `None` if that is unknown. If it has not responded since this node
+/// started, this relies on what the nodes remember of it. The lowest format counts, since `member` may have been
+/// downgraded.
 pub(crate) fn can_read(cluster: &ClusterState, member: &Member, format: FormatVersion) -> Option<bool> {
     if member.status.is_some() {
         return member.reported_format.map(|newest| newest >= format.get());
