@@ -64,7 +64,7 @@ pub(super) enum Expired {
 }
 
 impl Calls {
-    /// The calls of a new connection, and the id of the first one.
+    /// Creates the state of a new connection with `call` queued. Also returns the id of that call.
     pub(super) fn starting_with(call: Call) -> (Self, u64) {
         let mut state =
             State { queue: VecDeque::new(), sent: HashMap::new(), next_id: 0, frames_received: 0, ended: false };
@@ -95,7 +95,7 @@ impl Calls {
         let mut state = self.lock();
         state.frames_received += 1;
         if let Some(sent) = state.sent.remove(&id) {
-            // Fails if the caller has given up.
+            // Sending fails only if the caller has stopped waiting, so the error is ignored.
             let _ = sent.response.send(response.map(|payload| (payload, sent.at.elapsed())));
         }
     }

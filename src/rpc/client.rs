@@ -146,7 +146,7 @@ impl Pending {
         self.response_with_rtt().await.map(|(payload, _)| payload)
     }
 
-    /// As [`Self::response`], with the time from sending the call to its response. The time to connect doesn't count.
+    /// Like [`Self::response`], but also returns the call's round-trip time, which excludes the time to connect.
     ///
     /// # Errors
     /// There is no response.

@@ -75,7 +75,7 @@ pub enum Channel {
 }
 
 impl Channel {
-    /// The number on the wire. Never reused for another channel.
+    /// The number that identifies the channel in the handshake. A number must never be reused for another channel.
     pub(super) const fn code(self) -> u8 {
         match self {
             Self::Append => 1,

@@ -11,8 +11,8 @@ use thiserror::Error;
 
 use super::mac::FrameMac;
 
-/// The largest payload of a call or a response, in bytes. An append holds about 4 MiB; the rest leaves space for one
-/// oversized entry.
+/// The largest payload of a call or a response, in bytes. A Raft append request holds about 4 MiB of log entries. The
+/// rest leaves space for one oversized entry.
 pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// First byte of every frame. Not ASCII, so that text sent here by mistake is noticed at once.
@@ -23,12 +23,13 @@ const HEADER_BYTES: usize = 1 + 1 + 1 + 8 + 4 + 4;
 /// The minimum size of a read buffer, which is enough for many small frames.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The buffer for a large frame grows with the bytes that have arrived, not with the length that its header announces.
+/// The buffer for a large frame grows to about this multiple of the bytes received so far. A header alone thus can't
+/// make this node allocate the whole length that it announces.
 const GROWTH_FACTOR: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// The layers above define `kind`.
+    /// A call. `kind` is its type code, which only the users of this module interpret.
     Request {
         id: u64,
         kind: u8,
@@ -116,7 +117,8 @@ impl Decoder {
         let received = self.buffer.len();
         let wanted = self.frame_bytes.min(GROWTH_FACTOR * received).saturating_sub(received).max(READ_BYTES);
 
-        // Each decoded payload keeps its buffer alive, so a buffer is filled before the next one is allocated.
+        // Allocate a new buffer only when this one is full. Decoded payloads point into their buffer and keep all of it
+        // allocated, so any unused space would be wasted.
         if !self.buffer.try_reclaim(wanted) && received == self.buffer.capacity() {
             // Allocate the exact size, because `reserve` would double a large buffer.
             let mut larger = BytesMut::with_capacity(received + wanted);
@@ -239,7 +241,7 @@ mod tests {
         [[magic, code].as_slice(), &[0; 13], &length.to_be_bytes()].concat()
     }
 
-    /// A valid header, then any bytes.
+    /// Generates input that resembles frames: headers with the right magic byte, followed by random bytes.
     fn almost_frames() -> impl Strategy<Value = Vec<u8>> {
         let bytes = (
             any::<u8>(),

@@ -71,7 +71,8 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// The caller's identity and channel. With a secret it has proven to be a node of this cluster or one that may join it.
+/// The caller's identity and channel, as established by the handshake. If the cluster has a secret, the caller has
+/// proven that it knows the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHello {
     /// The channel (traffic class) that the caller has opened.
@@ -110,8 +111,8 @@ impl PeerHello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Callers {
     All,
-    /// Only callers on [`Channel::Join`]. The others wait until the handshake times out, so they send no request, and don't take
-    /// the callee for a running member.
+    /// Only callers on [`Channel::Join`] get a response. Other callers wait until the handshake times out, so they send
+    /// no request, and don't mistake the callee for a running member.
     Joining,
 }
 
@@ -167,7 +168,7 @@ async fn initiate_without_timeout(
     stream.write_all(&transcript.caller_proof()).await?;
 
     let finished = Finished::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
-    // A node that says that the secrets differ can't send a proof that this one could check.
+    // Verify the callee's proof, unless it reports that the secrets differ. In that case it can't have a valid proof.
     if finished.outcome != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&finished) {
         return Err(HandshakeError::Impostor);
     }
@@ -211,7 +212,8 @@ async fn accept_without_timeout(
     };
 
     if let Err(refusal) = finished.outcome {
-        // A caller from another cluster that expects a specific node here regards this node as one of its members.
+        // A caller from another cluster that asks for a specific node id believes that this node is one of its members.
+        // Record that as evidence of a second cluster.
         if matches!(refusal, Refusal::ForeignCluster { .. })
             && hello.to.is_some()
             && let Some(cluster) = hello.cluster
@@ -236,7 +238,8 @@ fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
     }
 }
 
-/// Whether a caller that knows the secret has reached the right node, under its own id.
+/// Checks that an authenticated caller has reached the cluster and the node that it expects, and that its certificate
+/// matches the node that it claims to be.
 fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_matches: bool) -> HandshakeOutcome {
     match hello.cluster {
         None if channel != Channel::Join => return Err(Refusal::NotMember),
@@ -277,11 +280,13 @@ pub(super) async fn lingering_close(stream: &mut (impl AsyncRead + AsyncWrite + 
     let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }
 
-/// How long a refused caller may take to close the connection. Well below [`HANDSHAKE_TIMEOUT`], which would hide the reason.
+/// How long a refused caller may take to close the connection. This is well below [`HANDSHAKE_TIMEOUT`], or else the
+/// handshake would report a timeout instead of the reason for the refusal.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// First bytes of TLS records (RFC 8446, section 5.1). The next byte is 3.
+/// The first byte of a TLS alert record (RFC 8446, section 5.1). In all records, the major version 3 follows it.
 const TLS_ALERT: u8 = 21;
+/// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 
 /// The version that the other side speaks.
@@ -300,14 +305,14 @@ async fn read<const N: usize>(stream: &mut (impl AsyncRead + Unpin)) -> io::Resu
     Ok(bytes)
 }
 
-/// The messages of both sides, and the key that both should know.
+/// The hello and the challenge of a handshake, and the secret's key. The proofs and the frame keys derive from them.
 struct Transcript {
     key: MacKey,
     messages: Vec<u8>,
 }
 
 impl Transcript {
-    // No label is a prefix of another one, so a tag is valid for one purpose only.
+    // These labels begin the HMAC's input. None is a prefix of another, so each HMAC is valid for one purpose only.
     const CALLER_PROOF: &[u8] = b"caller proof";
     const CALLEE_PROOF: &[u8] = b"called proof";
     const CALLER_FRAMES: &[u8] = b"caller frames";

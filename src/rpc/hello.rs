@@ -34,7 +34,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The length of the message after its prefix.
+    /// The length of the message after the magic bytes and the version.
     pub(super) const REST_BYTES: usize = 1 + 1 + 16 + 8 + 8 + 32;
 
     const SECRET: u8 = 1;
@@ -77,7 +77,7 @@ impl Hello {
         out
     }
 
-    /// Reads what follows the prefix.
+    /// Decodes the part of the message that follows the magic bytes and the version.
     pub(super) fn decode(rest: &[u8; Self::REST_BYTES]) -> Self {
         let mut rest = rest.as_slice();
         let flags = rest.get_u8();
@@ -104,7 +104,7 @@ pub(super) type HandshakeOutcome = Result<(), Refusal>;
 
 const OUTCOME_BYTES: usize = 1 + 16;
 
-/// The refusal's code and detail; zeros if the caller is accepted.
+/// Encodes an outcome as the refusal's code and its 16 bytes of detail, or as zeros if the caller is accepted.
 pub(super) fn encode_outcome(outcome: HandshakeOutcome) -> [u8; OUTCOME_BYTES] {
     let (code, detail) = outcome.err().map_or((0, [0; 16]), Refusal::encode);
     let mut out = [0; OUTCOME_BYTES];
@@ -114,8 +114,8 @@ pub(super) fn encode_outcome(outcome: HandshakeOutcome) -> [u8; OUTCOME_BYTES] {
     out
 }
 
-/// Decodes an outcome, or returns `None` if it is unknown. Only the canonical encoding is accepted, so that the proof
-/// covers every received byte.
+/// Decodes an outcome, or returns `None` if it is unknown. Only the canonical encoding is accepted: the handshake's
+/// HMAC is checked against the re-encoded outcome, and would miss changes to bytes that decoding ignores.
 fn decode_outcome(bytes: &[u8; OUTCOME_BYTES]) -> Option<HandshakeOutcome> {
     let mut rest = bytes.as_slice();
     let code = rest.get_u8();
@@ -133,7 +133,7 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// The length of the message after its prefix.
+    /// The length of the message after the magic bytes and the version.
     pub(super) const REST_BYTES: usize = OUTCOME_BYTES + 32;
 
     pub(super) fn new(outcome: HandshakeOutcome) -> Self {
@@ -144,7 +144,7 @@ impl Challenge {
         [MAGIC.as_slice(), &[VERSION], &encode_outcome(self.outcome), &self.nonce].concat()
     }
 
-    /// Reads what follows the prefix.
+    /// Decodes the part of the message that follows the magic bytes and the version.
     pub(super) fn decode(rest: &[u8; Self::REST_BYTES]) -> Option<Self> {
         let (outcome, nonce) = rest.split_first_chunk().expect("an outcome comes first");
         Some(Self { outcome: decode_outcome(outcome)?, nonce: *nonce.first_chunk().expect("32 bytes are left") })

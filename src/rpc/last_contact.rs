@@ -8,7 +8,8 @@ use uuid::Uuid;
 
 use crate::domain::NodeId;
 
-/// Another cluster counts as gone after this time without a sighting. Nodes call their members and seeds every second.
+/// How long evidence of another cluster is kept. While that cluster exists, the evidence is renewed every second, when
+/// nodes call their members and their `--join` addresses.
 const SIGHTING_TTL: Duration = Duration::from_secs(10);
 
 /// Evidence of another cluster that has the same secret.
@@ -23,8 +24,8 @@ pub(crate) enum Sighting {
     ReusedSeed(String),
 }
 
-/// When something was last received from each node: on any connection, whichever side has opened it. So a node that is too
-/// busy to answer some calls can be told apart from one that is gone. Clones share it.
+/// When each node was last heard from, on any connection in either direction. This distinguishes a node that is too
+/// busy to answer some calls from one that is gone. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct LastContact(Arc<Mutex<Contacts>>);
 
@@ -56,7 +57,7 @@ impl LastContact {
         self.lock().sightings.insert((sighting, cluster), Instant::now());
     }
 
-    /// A recorder for a connection to `node`. Nothing is recorded for one that has no id yet.
+    /// Creates the recorder for a connection to `node`. It records nothing if the node's id is unknown.
     pub(super) fn recorder(&self, node: Option<NodeId>) -> ContactRecorder {
         ContactRecorder { nodes: self.clone(), node }
     }

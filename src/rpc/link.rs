@@ -19,11 +19,12 @@ use super::frame::{Decoder, Frame, FrameError};
 use super::last_contact::ContactRecorder;
 use super::mac::FrameMac;
 
-/// Heartbeat interval. Shorter than a client waits for a publish, so that on a healthy connection at least one arrives
-/// before a call times out.
+/// How often each side sends a heartbeat. This is shorter than the timeout of a publish, because a connection is closed
+/// as dead if a call times out and nothing has arrived meanwhile.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a side waits for the next complete frame: several heartbeats, or 16 MiB at 9 Mbit/s.
+/// How long a side waits for the next complete frame. This allows for several missed heartbeats, or for receiving the
+/// largest frame (16 MiB) at 9 Mbit/s.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a side waits for a blocked write to make progress.
@@ -50,7 +51,7 @@ pub enum LinkError {
     Unresponsive,
     #[error("invalid or unauthenticated frame")]
     Frame(#[from] FrameError),
-    /// A request from the callee, or a response from the caller.
+    /// A frame went in the wrong direction: the callee sent a request, or the caller sent a response.
     #[error("unexpected frame type")]
     Unexpected,
     #[error("the connection failed")]
@@ -155,7 +156,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
             }
         }
 
-        // TLS may still hold the last records.
+        // Flush, because the TLS layer may still be buffering the last bytes.
         timeout(WRITE_TIMEOUT, self.io.flush()).await.map_err(|_| LinkError::Stalled)??;
         if large {
             // Frees the memory that a large payload took.
@@ -171,9 +172,8 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Smaller requests count as this many bytes, so that at most 1,024 requests are in flight.
 pub const IN_FLIGHT_BYTES_MIN: usize = 64 * 1024;
 
-/// Limits what is in flight on one connection. Both sides count alike: the caller sends no more than is allowed, so the
-/// callee never stops reading, and misses no heartbeat. If a caller sends more, the callee stops reading for a
-/// while.
+/// Limits the total size of the unanswered requests on one connection. Both sides apply the same limit. The callee
+/// pauses reading only if the caller exceeds it, so a well-behaved caller's heartbeats are always read.
 pub(super) struct InFlightBytes(Arc<Semaphore>);
 
 /// Counts a request as in flight until it is dropped.

@@ -3,7 +3,7 @@
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-/// A key for HMAC-SHA256, whose first block is already hashed.
+/// A key for HMAC-SHA256. It is stored as an initialized HMAC state, so that the key isn't hashed again for each tag.
 #[derive(Clone)]
 pub(super) struct MacKey(Hmac<Sha256>);
 
@@ -17,7 +17,7 @@ impl MacKey {
         self.mac(parts).finalize().into_bytes().into()
     }
 
-    /// Whether `tag` is the tag of these parts, or its first bytes. Compares in constant time.
+    /// Whether `tag` is the HMAC of the concatenated `parts`, or a prefix of that HMAC. Compares in constant time.
     pub(super) fn verifies(&self, parts: &[&[u8]], tag: &[u8]) -> bool {
         self.mac(parts).verify_truncated_left(tag).is_ok()
     }

@@ -31,7 +31,7 @@ pub enum Refusal {
          changed, it has to announce itself first"
     )]
     Certificate,
-    /// The address was reused, or is wrong.
+    /// The called node is not the one that the caller expected: the address is wrong, or another node now uses it.
     #[error("the called address is that of {}, the caller expected another one", node_name(*actual))]
     WrongNode { actual: Option<NodeId> },
 }
@@ -53,7 +53,7 @@ impl Refusal {
         }
     }
 
-    /// `None` if this version knows no such refusal.
+    /// Reverses `encode`. Returns `None` if this version knows no such refusal.
     pub(super) fn decode(code: u8, detail: [u8; 16]) -> Option<Self> {
         let number = u128::from_be_bytes(detail);
         Some(match code {

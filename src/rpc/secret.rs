@@ -33,7 +33,7 @@ impl Secret {
     /// The maximum length. Anything longer probably comes from the wrong file.
     pub const LEN_BYTES_MAX: usize = 4096;
 
-    /// Ignores surrounding ASCII whitespace, which editors and `echo` add.
+    /// Creates a secret from `bytes`, ignoring surrounding ASCII whitespace, which editors and `echo` add.
     ///
     /// # Errors
     /// Too short or too long.

@@ -69,7 +69,7 @@ impl Connection {
             return Ok(Self::open(local, Caller { hello, address, certificate: None }, macs, read, write));
         };
 
-        // Boxed, so that connections without TLS don't need the memory for it.
+        // The future is boxed, so that its large TLS state takes no memory in connections without TLS.
         Box::pin(Self::accept_tls(callers, local, tls, stream, address, member_address)).await
     }
 
@@ -174,7 +174,7 @@ struct Response {
     permit: Permit,
 }
 
-/// The response is larger than [`PAYLOAD_BYTES_MAX`]. The caller was told that there is none.
+/// The response is larger than [`PAYLOAD_BYTES_MAX`]. The caller was told that it will get no response.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("a response of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
 pub struct ResponseTooLarge {
@@ -196,7 +196,7 @@ impl Replier {
 
     fn send(&mut self, frame: Frame) {
         if let Some(permit) = self.permit.take() {
-            // Fails if the connection has ended, which the caller knows.
+            // Sending fails only if the connection has ended. The calling node notices that by itself.
             let _ = self.responses.send(Response { frame, permit });
         }
     }
@@ -227,7 +227,7 @@ async fn exchange(
     sending.await
 }
 
-/// Forwards requests to the channel. Returns when its receiver is dropped.
+/// Reads requests from the connection, and passes them to `requests` until its receiver is dropped.
 async fn receive<R: AsyncRead + Unpin>(
     mut reader: FrameReader<R>,
     requests: mpsc::UnboundedSender<Request>,

@@ -18,7 +18,7 @@ const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Finished::
 const TEXT: &str = "the text";
 const FRAME_BYTES: usize = 19 + TEXT.len() + 16;
 
-/// Lets `skip` bytes pass, changes the next `window`, and lets the rest pass.
+/// A change to one direction of a connection: after `skip` bytes, `change` rewrites the next `window` bytes.
 #[derive(Clone)]
 struct Change {
     to_callee: bool,
@@ -36,7 +36,7 @@ impl Change {
         Self { to_callee, skip: at, window: 1, change }
     }
 
-    /// Changes the frames that follow the handshake, given each as bytes.
+    /// Rewrites the caller's first `count` frames after the handshake. `change` receives the bytes of each frame.
     fn frames(count: usize, change: fn(&[&[u8]]) -> Vec<u8>) -> Self {
         let change = Arc::new(move |bytes: Vec<u8>| change(&bytes.chunks(FRAME_BYTES).collect::<Vec<_>>()));
         Self { to_callee: true, skip: TO_CALLEE_BYTES, window: count * FRAME_BYTES, change }
@@ -55,7 +55,7 @@ impl Change {
     }
 }
 
-/// The address of a proxy for `address` that changes one direction.
+/// Starts a proxy for `address` that applies `change` to the traffic. Returns the proxy's address.
 async fn tampering_proxy(address: String, change: Change) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let own = listener.local_addr().expect("bound").to_string();
@@ -78,7 +78,7 @@ async fn tampering_proxy(address: String, change: Change) -> String {
     own
 }
 
-/// A node that echoes. At the end of each connection it sends the number of requests that reached it.
+/// Starts a node that echoes requests. Returns its address, and a channel with each ended connection's request count.
 async fn counting_server() -> (String, mpsc::UnboundedReceiver<usize>) {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
     let (sender, executed) = mpsc::unbounded_channel();
@@ -157,7 +157,7 @@ async fn a_request_with_one_changed_byte_is_not_executed() {
 #[tokio::test]
 async fn a_response_with_one_changed_byte_is_refused() {
     let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(false, TO_CALLER_BYTES + at)))).await;
-    // The calls were executed, so the error is `Unanswered`, not `NotSent`.
+    // All three calls were executed, but the caller accepted no response.
     assert_eq!(outcomes, [(3, 0); FRAME_BYTES]);
 }
 

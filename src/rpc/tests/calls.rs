@@ -156,7 +156,7 @@ async fn a_refused_caller_is_told_why() {
 
 #[tokio::test]
 async fn a_call_that_expires_before_the_connection_is_made_was_certainly_not_sent() {
-    // The kernel accepts the connection, and nothing is ever sent.
+    // The kernel accepts the TCP connection, but nobody answers the handshake.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), None);
     let expired = with_timeout(peer.call(0, payload("x"), Duration::from_millis(50))).await;
@@ -186,7 +186,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     let peer = peer(&listener.local_addr().expect("bound").to_string(), Some(SECRET));
     let other = peer.send(0, payload("other"), TEST_TIMEOUT).await.expect("queued");
 
-    // Does the handshake and then sends nothing, not even heartbeats.
+    // The callee completes the handshake and then sends nothing, not even heartbeats.
     let callee = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
     let (hello, macs) =
@@ -325,7 +325,7 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), Some(SECRET));
-    // Refused four times for one reason, then for another, then accepted.
+    // The caller is refused four times for one reason and once for another, and is then accepted.
     let calling = async {
         for _ in 0..5 {
             assert!(matches!(peer.call(0, payload("x"), TEST_TIMEOUT).await, Err(CallError::Refused(_))));

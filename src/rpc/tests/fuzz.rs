@@ -21,7 +21,7 @@ fn fuzz_frames() {
     let mut corpus: Vec<_> = frames.iter().map(|frame| encoded(std::slice::from_ref(frame))).collect();
     corpus.push(encoded(&frames));
 
-    // A frame may announce the largest payload, and then memory is allocated for it.
+    // Allow for large allocations, since a frame's header may announce a payload of the maximum size.
     let alloc_base_bytes = 2 * PAYLOAD_BYTES_MAX as u64;
     Target { alloc_base_bytes, ..Target::new("frames between nodes", corpus) }.run(|mut input| {
         let mut decoder = Decoder::new(None);
@@ -55,7 +55,7 @@ fn fuzz_handshakes() {
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let with_secret = node(2, Some(SECRET));
     let without_secret = node(2, None);
-    // Handshakes are slow.
+    // Run fewer iterations, because handshakes are slow.
     Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {

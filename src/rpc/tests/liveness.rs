@@ -1,4 +1,4 @@
-//! Heartbeats and timeouts, over pipes and with paused time.
+//! Tests of heartbeats and timeouts. They use in-memory pipes and Tokio's paused clock.
 
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::sync::oneshot;
@@ -15,7 +15,7 @@ fn no_macs() -> FrameMacs {
     FrameMacs { sending: None, receiving: None }
 }
 
-/// The callee's end of a pipe.
+/// Opens the callee's side of a connection over an in-memory pipe, without a handshake.
 fn open(server: DuplexStream) -> Connection {
     let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
     let (read, write) = split(server);
@@ -123,7 +123,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
     let (_client, mut writer) = split(client);
     let mut connection = open(server);
     let bytes = encoded(&[Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }]);
-    // Even an empty request is charged the minimum.
+    // Even an empty request counts as `IN_FLIGHT_BYTES_MIN` bytes towards the limit.
     let requests_max = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_MIN;
     for _ in 0..=requests_max {
         writer.write_all(&bytes).await.expect("open");

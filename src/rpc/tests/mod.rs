@@ -1,4 +1,5 @@
-//! Peers and connections over real sockets, and over pipes where time is paused.
+//! Tests of the RPC client and server, and their shared helpers. Some tests use real TCP sockets. Others use in-memory
+//! pipes, so that Tokio's paused clock can skip the timeouts.
 
 mod attack;
 mod calls;
@@ -63,7 +64,7 @@ async fn listen(local: Endpoint) -> (String, mpsc::UnboundedReceiver<Accepted>) 
         while let Ok((stream, _)) = listener.accept().await {
             let local = local.clone();
             let sender = sender.clone();
-            // Node 1 is known, the others are new.
+            // Only node 1 has a registered address to check its certificate against. Other callers count as new nodes.
             let address = |node: NodeId| (node.get() == 1).then(|| "127.0.0.1:7376".to_owned());
             tokio::spawn(async move { sender.send(Connection::accept(&local, stream, address).await) });
         }
@@ -96,7 +97,7 @@ async fn echo(local: Endpoint) -> String {
 }
 
 impl Caller {
-    /// A caller over a pipe.
+    /// A caller with a dummy address and no certificate, for connections over an in-memory pipe.
     fn of(hello: PeerHello) -> Self {
         Self { hello, address: ([127, 0, 0, 1], 1).into(), certificate: None }
     }

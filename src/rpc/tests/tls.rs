@@ -67,12 +67,12 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     let ours = Cluster::new();
     let theirs = Cluster::new();
     let refused = call(theirs.node(1, "127.0.0.1"), ours.node(2, "127.0.0.1"), Channel::Join).await;
-    // The caller is the first to see the other's certificate.
+    // In TLS the server presents its certificate first, so it is the caller that reports an invalid one.
     let [caller, callee] = refused.expect_err("different authorities");
     assert!(caller.contains("from the same CA") && caller.contains("invalid peer certificate"), "{caller}");
     assert!(callee.contains("from the same CA"), "{callee}");
 
-    // A caller that trusts our authority, with a certificate of another.
+    // This caller trusts the callee's CA, but its own certificate is from another CA.
     let [ca, foreign] = [ours.dir.path(), theirs.dir.path()];
     let Files { certificate, key } = theirs.ca.issue(foreign, "foreign", &["127.0.0.1"]);
     let pem = [std::fs::read(foreign.join("authority.pem")), std::fs::read(ca.join("authority.pem"))];
