@@ -1,4 +1,4 @@
-//! The leader's loop: read, post, acknowledge.
+//! The leader's loop, which reads messages, posts them to the webhook's URL, and removes delivered ones from its queue.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::domain::Timestamp;
 use crate::node::{Node, WebhookLoss};
 use crate::text::with_causes;
 
-/// The maximum number of a gap's topics that its finding names.
+/// The maximum number of topics that the health warning about a gap lists by name.
 const NAMED_TOPICS_MAX: usize = 3;
 
-/// A receiver counts as down once requests have failed for this long. That leaves time to halve a batch down to one
-/// message.
+/// A receiver counts as down once requests have failed for this long. Failures halve the batch size, so this leaves
+/// time to get down to a single message, in case the batches were just too large.
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct Courier<'a> {

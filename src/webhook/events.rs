@@ -107,7 +107,8 @@ impl Gap {
 
     /// Limits the list of topics, and records whether it is incomplete.
     fn limited(mut self) -> Self {
-        // The names of topics that were deleted long ago are forgotten.
+        // A gap without topics, unless it is for a new epoch, concerns topics that were deleted so long ago that their
+        // names are no longer stored.
         let has_lost_names = self.topics.is_empty() && self.reason != Reason::Epoch;
         self.truncated = has_lost_names || self.topics.len() > GAP_TOPICS_MAX.into();
         self.topics.truncate(GAP_TOPICS_MAX.into());

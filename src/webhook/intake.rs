@@ -32,9 +32,9 @@ pub(crate) struct Reading {
     pub(crate) is_caught_up: bool,
     /// Set when the queue becomes full, and cleared when it has drained to less than half.
     pub(crate) is_overloaded: bool,
-    /// The receiver has everything up to here. `None` before its first acknowledgement to this leader.
+    /// The cursor up to which the receiver has acknowledged all events. `None` until it first does so to this leader.
     pub(crate) acknowledged: Option<Cursor>,
-    /// Whether the queue holds more than the request in flight and the next one.
+    /// Whether the queue holds more events than fit in the request in flight and the next request.
     pub(crate) has_backlog: bool,
 }
 
@@ -103,8 +103,8 @@ impl<'a> Intake<'a> {
     /// applies to messages that newer ones have evicted.
     pub(super) fn remove_lost(&mut self, is_down: bool) {
         if is_down && self.is_full() {
-            // Replace the stream. The new one opens on its first read, and reports everything lost until then as one
-            // gap.
+            // Reading has paused because the queue is full, so topics may be evicting unread messages. Replace the
+            // stream: the new one only opens when reading resumes, and reports all that was lost until then as one gap.
             self.chunks = events::after(self.node, self.selection, self.read_up_to);
             self.is_caught_up = false;
         }

@@ -63,7 +63,7 @@ pub(crate) struct Options {
     pub(crate) selection: Selection,
     pub(crate) secrets: Input,
     pub(crate) placeholders: Placeholders,
-    /// If the cluster has never had a webhook, it starts with the messages since this time.
+    /// Where delivery starts if the cluster has never had a webhook: with the messages published since this time.
     pub(crate) since: Timestamp,
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn run(node: &Node, options: &Options, reading: &watch::Sender<
     let mut receiver = Receiver::new(options.url.clone(), options.secrets.clone(), options.placeholders);
     node.webhook().update(|status| status.is_on = true);
     loop {
-        // Forgets the previous term as leader, also if it ended in a panic.
+        // Clear the state from this node's previous term as leader, even if that term ended in a panic.
         reading.send_replace(Reading::default());
         node.webhook().update(|status| {
             status.oldest = None;

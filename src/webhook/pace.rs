@@ -5,14 +5,15 @@ use std::time::Duration;
 use super::queue::MESSAGES_MAX;
 use crate::backoff::Backoff;
 
-/// The delay after a failure, before jitter shortens it. It only grows once a smaller batch can't help.
+/// The delay before a failed request is retried, without jitter. It only grows after failures that a smaller batch
+/// can't avoid: the receiver is rate limiting, or the batch had a single message or gap.
 pub(super) const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(60) };
 
 /// A longer `Retry-After` is capped at this value.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// After a success, the size limit grows by the batch's size divided by this. With doubling, every other request would
-/// fail at a receiver's limit.
+/// After a success, the batch size limit grows by the batch's size divided by this. If the limit doubled instead, every
+/// other request would fail once batches reached the largest size that the receiver accepts.
 const GROWTH_DIVISOR: usize = 8;
 
 #[derive(Debug)]
@@ -55,8 +56,8 @@ impl Pace {
         let backoff = BACKOFF.delay(self.failures).mul_f64(1.0 - fastrand::f64() / 2.0);
 
         if !is_rate_limit {
-            // The failure of a single part doesn't show which size is too large, so the current limit is halved
-            // instead.
+            // Halve the size of the failed batch. A batch of one says nothing about which size is too large, so in that
+            // case halve the current limit instead.
             let too_large = if parts > 1 { parts } else { self.parts_max };
             self.parts_max = too_large.div_ceil(2);
         }

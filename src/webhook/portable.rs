@@ -5,7 +5,8 @@
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 
-/// The Unicode line breaks that streams escape. The webhook unescapes them, since an escape is at least twice as long.
+/// The Unicode line breaks that are escaped in the JSON of SSE events. The webhook unescapes them to keep its requests
+/// small, since an escape is at least twice as long.
 const LINE_BREAKS: [u32; 3] = [0x85, 0x2028, 0x2029];
 
 /// Changes compact JSON where a decoder would fail:
@@ -96,7 +97,8 @@ mod tests {
         }
     }
 
-    /// `serde_json` is as strict as PHP about surrogates, and as Go about numbers.
+    /// `serde_json` stands in for the receivers' decoders: it rejects lone surrogates like PHP, and huge numbers like
+    /// Go.
     #[test]
     fn fuzz_portable_json() {
         let corpus = [r#"{"\u0000":["\ud83d\ude00\ud83d","\u2028\\"],"a":-1.5e999}"#, r#"[1e30,"\udc00ä\"",null]"#];

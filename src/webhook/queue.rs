@@ -46,8 +46,8 @@ impl Batch<'_> {
 impl Queue {
     /// Creates a queue that starts at `cursor`, which is the `saved` position in the current epoch.
     ///
-    /// The two differ after a restore. The position is still valid, because it was restored together with the messages,
-    /// but the receiver is told of the new epoch with a gap.
+    /// `cursor` and `saved` differ after a restore. The position is still valid, because it was restored together with
+    /// the messages, but the receiver is told of the new epoch with a gap.
     pub(super) fn new(saved: Cursor, cursor: Cursor) -> Self {
         let mut queue = Self { cursor, events: VecDeque::new(), size_bytes: 0 };
         if saved != cursor {
@@ -112,7 +112,7 @@ impl Queue {
         self.cursor
     }
 
-    /// The first message or gap.
+    /// Identifies the first queued message or gap, for reporting that its delivery is stuck.
     pub(super) fn first(&self) -> Option<StuckDelivery> {
         self.events.iter().find_map(|Event { id, content }| match content {
             Content::Message(message) => {
@@ -156,8 +156,9 @@ impl Queue {
             last_lost = *id;
         }
 
-        // New gaps go after the gaps at the front, and reuse the cursor there, so that acknowledging them skips no
-        // message.
+        // Insert new gaps after any gaps at the front of the queue. Acknowledging an event moves the cursor to its id,
+        // so a new gap takes the id of what precedes it. A lost message's id could move the cursor past queued
+        // messages.
         let at = self.events.iter().take_while(|event| matches!(event.content, Content::Gap(_))).count();
         let id = self.events.range(..at).next_back().map_or(self.cursor, |gap| gap.id);
         for (reason, topics) in lost {
@@ -180,7 +181,8 @@ impl Queue {
     }
 }
 
-/// Whether a topic keeps enough messages of this size to fill a request. A topic that keeps only its latest value never does.
+/// Whether a topic with this retention keeps enough messages of this size to fill one webhook request. This is always
+/// false for a topic that keeps only its latest message.
 pub(crate) fn keeps_a_request(retention: Retention, message_bytes: usize) -> bool {
     let messages = (BYTES_MAX / message_bytes.max(1)).clamp(2, MESSAGES_MAX) as u64;
     retention.max_age_seconds > 0

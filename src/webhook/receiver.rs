@@ -13,7 +13,7 @@ use crate::proxy::{self, RequestError};
 use crate::task;
 use crate::text::{Input, Placeholders, SecretUrl};
 
-/// Standard Webhooks recommends 15 to 30 seconds.
+/// The timeout of a request. The Standard Webhooks specification recommends 15 to 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Response bodies are ignored, but are read up to this size so that the connection can be reused.

@@ -13,7 +13,8 @@ use crate::text::{self, Debris, Input, Placeholders, PublicText};
 /// The minimum length of a secret according to Standard Webhooks.
 const SECRET_BYTES_MIN: usize = 24;
 
-/// The secrets of a file, one on each line. With two, the receiver can switch from one to the other at any time.
+/// The signing secrets, one per line of the secret file. Each request is signed with all of them, so that the receiver
+/// can switch from an old secret to a new one at any time.
 pub(crate) struct Secrets(Vec<Vec<u8>>);
 
 #[derive(Debug, Error)]
@@ -71,7 +72,8 @@ impl fmt::Debug for Secrets {
     }
 }
 
-/// The value of `webhook-id`. It is a hash of the body, because receivers may drop a request whose id they have seen.
+/// The value of `webhook-id`. Receivers may drop a request whose id they have seen, so the id is a hash of the body: a
+/// retry keeps its id only if its content is the same.
 pub(super) fn id(body: &[u8]) -> String {
     format!("msg_{}", URL_SAFE_NO_PAD.encode(Sha256::digest(body)))
 }
