@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::domain::NodeId;
 use crate::rpc::{Channel, PeerHello};
 
-/// For each node, the flag of its newest [`Registration`].
+/// For each node, the flag of its newest [`Registration`], which is set when a newer connection supersedes that one.
 #[derive(Debug, Default)]
 pub(super) struct Forwarders(Mutex<BTreeMap<NodeId, Weak<AtomicBool>>>);
 

@@ -37,8 +37,8 @@ use crate::state::EncodedCommand;
 /// Maximum connections of authenticated peers: ten for each of a hundred nodes.
 const CONNECTIONS_MAX: usize = 1_000;
 
-/// Requests of one connection that are handled concurrently. Appends on their own channel (traffic class) don't count:
-/// they are queued in order.
+/// The maximum number of one connection's requests that are handled concurrently. Raft's append requests on
+/// `Channel::Append` don't count, because they are queued and handled in order.
 const REQUESTS_MAX: usize = 64;
 
 /// Backoff after an accept error, such as running out of file descriptors.
@@ -126,8 +126,8 @@ impl Service {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
-            // Raft heartbeats block while the disk hangs. They must leave half of the permits for the requests that
-            // diagnose the problem.
+            // An `Append` on any other channel is a Raft heartbeat, which blocks while the disk hangs. Drop heartbeats
+            // once half of the permits are in use, so that the requests that diagnose the problem are still handled.
             if request.kind == Append::KIND && workers.available_permits() <= REQUESTS_MAX / 2 {
                 continue;
             }
@@ -148,14 +148,14 @@ impl Service {
     /// Returns the encoded response. There is none if, for example, the request is not allowed on this channel or can't
     /// be decoded.
     async fn handle_request(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
-        // A caller that isn't a member may only ask to become one, and these requests come on no other channel.
+        // The join channel is open to non-members, so it only allows requests to join. No other channel allows them.
         let is_join_request = matches!(kind, Join::KIND | JoinEphemeral::KIND | Discover::KIND);
         if (channel == Channel::Join) != is_join_request {
             return None;
         }
 
-        // Node calls and consensus calls have distinct type codes, so consensus ignores a node call that failed to
-        // decode.
+        // Anything that isn't a valid `NodeCall` goes to consensus. That is safe for a malformed `NodeCall` too,
+        // because consensus uses other type codes and ignores it.
         let Some(call) = NodeCall::decode(kind, payload) else {
             return self.consensus.handle_request(kind, payload).await;
         };

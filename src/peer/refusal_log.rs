@@ -13,7 +13,7 @@ use crate::text::with_causes;
 /// Refused callers are logged at most this often: anyone can try a thousand times a second.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// When a refusal was last logged. Clones share it.
+/// A rate-limited log of refused connections. It holds the time of the last log line, which all clones share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RefusalLog(Arc<Mutex<Option<Instant>>>);
 

@@ -16,14 +16,15 @@ use crate::node::Bootstrap;
 use crate::node::wire::{Discover, Join, JoinEphemeral};
 use crate::rpc::{Callers, Connection, Endpoint, HandshakeError, Refusal};
 
-/// Serves other nodes while this one starts. They can't join it yet, but they learn which cluster it belongs to. If it belongs to
-/// none, they may bootstrap one with it. Never returns.
+/// Serves the peer port while this node starts. Other nodes can't join through this node yet, but they learn which
+/// cluster it belongs to. If it belongs to none, they may form a new cluster with it. Never returns.
 pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
     bootstrap.wait_until_discoverable().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     let refusals = RefusalLog::default();
 
-    // When this future is dropped, all callers have to reconnect, and so reach the running node.
+    // This future is dropped once the node has started. Close all of its connections then, so that the callers
+    // reconnect and reach the running node.
     let started = endpoint.stop.child_token();
     let _disconnect_on_drop = started.clone().drop_guard();
 
@@ -37,8 +38,8 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
             }
         };
 
-        // A node without data refuses calls from a cluster's members, which tells them that it has lost its data. A
-        // node that is itself a member lets them wait until it runs.
+        // If this node has no data, it refuses calls from a cluster's members, which tells them that its data is lost.
+        // If it is a member itself, it leaves their handshakes unanswered while it starts.
         let callers = if bootstrap.is_member() { Callers::Joining } else { Callers::All };
         let pending = unauthenticated.add();
         let bootstrap = bootstrap.clone();

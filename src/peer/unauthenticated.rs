@@ -13,7 +13,7 @@ const UNAUTHENTICATED_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct UnauthenticatedPeers(Mutex<VecDeque<CancellationToken>>);
 
-/// Counts as unauthenticated until it is dropped.
+/// A connection's place among the unauthenticated connections, which is released on drop.
 #[derive(Debug)]
 pub(super) struct UnauthenticatedPeer {
     peers: Arc<UnauthenticatedPeers>,
