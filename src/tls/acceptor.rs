@@ -64,7 +64,8 @@ impl Acceptor {
         Ok(TlsAcceptor::from(self.config()).accept(socket).await?)
     }
 
-    /// Begins a handshake that the caller drives. Its connection takes less memory while idle than one from [`Self::accept`].
+    /// Begins a handshake whose steps the caller runs. The resulting connection takes less memory while idle than one
+    /// from [`Self::accept`].
     pub(crate) async fn begin(&self, socket: TcpStream) -> Result<Handshake<TcpStream>, AcceptError> {
         let socket = refuse_plain(socket).await?;
         Ok(Handshake::new(self.config(), socket)?)

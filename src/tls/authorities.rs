@@ -78,7 +78,8 @@ impl Authorities {
             }
         };
 
-        // On failure, try again with out-of-date roots included, only to report the more helpful error.
+        // If verification fails, repeat it with the roots that are expired or not yet valid. It fails either way, but
+        // if such a root is the cause, the error becomes `Expired`, which is more helpful.
         verify_with(&|root| root.may_sign() && root.check_validity(now).is_ok()).map_err(|error| {
             let is_root_out_of_date = verify_with(&Parsed::may_sign).is_ok();
             if is_root_out_of_date { CertificateError::Expired.into() } else { error }
@@ -172,7 +173,8 @@ impl Parsed {
         self.constraints().is_some_and(|basic| basic.ca)
     }
 
-    /// Whether this certificate may sign others. A self-signed certificate needs no extensions for that.
+    /// Whether this certificate may sign others: it is marked as a CA, or is self-signed without basic constraints. Its
+    /// key usage, if it has one, must allow signing too.
     fn may_sign(&self) -> bool {
         let is_implicit_root = self.is_issued_by(self) && !self.has_extension(BasicConstraints::OID);
         let usage = self.certificate.tbs_certificate().get_extension::<KeyUsage>();
@@ -205,7 +207,7 @@ impl Parsed {
     }
 }
 
-/// The key of a certificate of any version.
+/// Extracts a certificate's public key. This also works for X.509 version 1, which `webpki` can't parse.
 pub(super) fn public_key(der: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
     if let Ok(certificate) = EndEntityCert::try_from(der) {
         return Ok(certificate.subject_public_key_info());

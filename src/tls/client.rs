@@ -81,9 +81,9 @@ impl ClientTls {
         config
     }
 
-    /// Whether the handshake must use the IP address as its server name, because `host` is not a valid one. A
-    /// certificate's common name may be any text, such as Cloud SQL's `project:instance`. Any name check still uses the
-    /// host that was passed to [`Self::config`].
+    /// Whether the handshake must use the IP address as its server name, because `rustls` doesn't accept `host` as one.
+    /// An example is Cloud SQL's `project:instance`, which appears as a certificate's common name. The certificate's
+    /// name, if it is checked, is still compared with the host that was passed to [`Self::config`].
     pub(crate) fn needs_other_name(&self, host: &str) -> bool {
         self.check.is_some() && ServerName::try_from(host).is_err()
     }
@@ -126,8 +126,8 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The handshake's signatures are always verified, because channel binding relies on them. They are verified with the
-/// bare public key, since `rustls` can't parse an X.509 version 1 certificate.
+/// The handshake's signatures are verified even if the certificate isn't, because the channel binding of a SCRAM login
+/// relies on them. They are verified with the bare public key, since `rustls` can't parse X.509 version 1.
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,

@@ -48,7 +48,8 @@ struct Configs {
 pub struct PeerCertificate(CertificateDer<'static>);
 
 impl MutualTls {
-    /// `host` is the address that other nodes connect to. Does blocking I/O.
+    /// Loads the certificates and the key. `host` is the address at which other nodes reach this one. Does blocking
+    /// I/O.
     ///
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
@@ -63,7 +64,7 @@ impl MutualTls {
         Ok(Self(Arc::new(Reloadable::new([certificate, key, ca], Box::new(make))?)))
     }
 
-    /// Connects to the node at `host`, which must have a certificate for it.
+    /// Performs the TLS handshake with the node at `host`, whose certificate must be valid for that host.
     ///
     /// # Errors
     /// The handshake failed.
@@ -147,7 +148,7 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
     let server_verifier = server_verifier.build().map_err(no_ca)?;
     let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(no_ca)?;
 
-    // Run the checks that other nodes will, so that an untrusted certificate (`NotBelieved`) fails here instead.
+    // Verify this node's own certificate as other nodes will, so that a bad one fails on loading, not on connecting.
     let (own, rest) = chain.split_first().expect("there is at least one");
     let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Host { host: host.to_owned() })?;
     server_verifier
@@ -170,7 +171,7 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
     let convert = |error| to_tls_error(error, certificate, key);
     let mut client = client.map_err(convert)?;
 
-    // A resumed session skips the certificates, so an expired one would keep working until some node restarts.
+    // Resumed sessions skip the certificate checks, so an expired certificate would keep working until a node restarts.
     client.resumption = Resumption::disabled();
     Ok(Configs { client: Arc::new(client), server: Arc::new(server.map_err(convert)?), expires })
 }

@@ -20,7 +20,7 @@ pub(super) struct Pem {
 }
 
 impl Pem {
-    /// Does blocking file I/O.
+    /// Reads PEM text from a file or a variable, and removes its indentation. Does blocking I/O.
     pub(super) fn read(input: &Input) -> Result<Self, TlsError> {
         let path = input.name();
         match input.read_non_empty() {
@@ -84,7 +84,7 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<[Timestamp; 2]> {
     Some([timestamp(validity.not_before)?, timestamp(validity.not_after)?])
 }
 
-/// Converts the error of `rustls` for a certificate and key.
+/// Converts an error that `rustls` reported for a certificate and its key into a `TlsError` that names the files.
 pub(super) fn to_tls_error(error: rustls::Error, certificate: &Pem, key: &Pem) -> TlsError {
     match error {
         rustls::Error::InconsistentKeys(_) => {

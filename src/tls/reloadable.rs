@@ -24,7 +24,7 @@ pub(super) struct Reloadable<T, const N: usize> {
 }
 
 impl<T, const N: usize> Reloadable<T, N> {
-    /// Does blocking file I/O.
+    /// Reads the inputs, and builds the initial value from them. Does blocking I/O.
     pub(super) fn new(inputs: [Input; N], build: Build<T, N>) -> Result<Self, TlsError> {
         let files = read(&inputs)?;
         let current = RwLock::new(Arc::new(build(&files)?));

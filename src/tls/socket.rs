@@ -18,7 +18,7 @@ use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedS
 use rustls::{HandshakeKind, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// One read takes a whole record of the largest size (RFC 8446, section 5.2).
+/// The size of one read from the socket, which fits the largest TLS record (RFC 8446, section 5.2).
 const READ_BYTES: usize = 17 * 1024;
 
 /// The limit on buffered bytes of an incomplete record or handshake message. It matches rustls's buffered API.
@@ -27,7 +27,8 @@ const INCOMPLETE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum plaintext per write, which also bounds the encrypted data that waits for the socket.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 
-/// Usually enough for the headers and tags of the records of one write.
+/// The extra space reserved per write for TLS record headers and authentication tags. The buffer grows if it needs
+/// more.
 const OVERHEAD_BYTES: usize = 128;
 
 // Scratch buffers for the current write. Allocating them for each write would make a delivery 5% more expensive.
@@ -39,18 +40,19 @@ thread_local! {
 /// The server's side of a TLS connection, after the handshake.
 pub(crate) struct TlsSocket<I> {
     io: I,
-    /// Boxed, since a socket is moved through several futures.
+    /// The session is boxed to keep the socket small, since each future that the socket is moved through reserves space
+    /// for it.
     session: Box<Session>,
 }
 
 /// The TLS state and the buffers of a connection. Each buffer is freed when it becomes empty.
 struct Session {
     connection: UnbufferedServerConnection,
-    /// Received, and not yet a whole record or handshake message.
+    /// Received bytes that don't form a whole record or handshake message yet.
     incoming: BytesMut,
-    /// Decrypted, and not yet read.
+    /// Decrypted bytes that have not been read yet.
     plaintext: BytesMut,
-    /// Encrypted, and not yet written.
+    /// Encrypted bytes that have not been written to the socket yet.
     outgoing: BytesMut,
     is_closed_by_client: bool,
     is_closed: bool,
@@ -89,7 +91,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Handshake<I> {
         &self.0.io
     }
 
-    /// Reads input for [`Self::process`] that may complete a ClientHello. Returns `false` if the last ClientHello has been answered.
+    /// Reads what may be a ClientHello, for [`Self::process`] to answer. Returns `false`, without reading, if the
+    /// handshake expects no further ClientHello.
     pub(crate) async fn read_hello(&mut self) -> io::Result<bool> {
         if !self.0.session.expects_hello() {
             return Ok(false);
@@ -126,7 +129,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Handshake<I> {
 }
 
 /// Whether these bytes are only the beginning of a handshake record (RFC 8446, section 5.1). A ClientHello with a
-/// post-quantum key share spans two packets, and shouldn't have to pass admission control once for each.
+/// post-quantum key share spans two packets. Waiting for both means that it queues only once for its turn to be
+/// processed.
 fn is_partial_handshake_record(bytes: &[u8]) -> bool {
     const HANDSHAKE: u8 = 22;
     match bytes {
@@ -193,7 +197,7 @@ impl Session {
     fn process(&mut self, output: Output<'_>) -> io::Result<()> {
         let invalid = |error: &rustls::Error| io::Error::new(io::ErrorKind::InvalidData, error.clone());
         loop {
-            // After a failure, only its alert is left to encode.
+            // After a fatal error, continue only until rustls has encoded the alert that tells the client about it.
             if let Some(error) = &self.failure
                 && !self.connection.wants_write()
             {
@@ -234,7 +238,8 @@ impl Session {
                         }
                     }));
                 }
-                // The handshake needs more bytes, or both sides have closed.
+                // In the remaining states no data can be sent: the handshake needs more bytes, or both sides have
+                // closed.
                 Ok(_) if matches!(output, Output::Data(_)) => outcome = Some(Err(io::ErrorKind::BrokenPipe.into())),
                 Ok(_) => outcome = Some(Ok(())),
                 Err(error) => self.failure = Some(Box::new(error)),
@@ -318,7 +323,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsSocket<I> {
         Poll::Ready(Ok(data.len()))
     }
 
-    /// Joins the parts, so that they share a record and a system call.
+    /// Concatenates the buffers, so that they share a TLS record and a system call.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

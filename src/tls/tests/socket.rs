@@ -140,7 +140,7 @@ async fn a_client_is_told_why_its_handshake_fails() {
 async fn an_endless_handshake_message_is_refused() {
     let (server, mut client) = duplex(1_000);
     let send = async {
-        // A hello of 65,000 bytes begins, and goes on with one byte in each record.
+        // Announce a ClientHello of 65,000 bytes, and then send its body in records of one byte each.
         client.write_all(&[22, 3, 1, 0, 4, 1, 0, 0xfd, 0xe8]).await?;
         client.write_all(&[22, 3, 1, 0, 1, 0].repeat(60_000)).await
     };
