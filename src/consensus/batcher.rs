@@ -1,12 +1,13 @@
 //! Batches commands: those that arrive while earlier batches are in flight are sent as one log entry or one RPC.
 //!
-//! There is no timer: a single command is sent at once; under load, batches grow by themselves.
+//! A single command is sent at once. Under load, batches grow while they wait for the [`SendWindow`].
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
+use super::send_window::{Pacing, SendWindow};
 use super::types::{ProposeError, Proposed};
 use crate::state::EncodedCommand;
 
@@ -48,16 +49,18 @@ pub(crate) struct Batcher<T>(mpsc::Sender<Request<T>>);
 
 impl<T: Send + 'static> Batcher<T> {
     /// Returns the queue, and the task that drains it until every handle is dropped. The task calls `send` for each
-    /// batch in order, and runs up to `in_flight_max` of the returned futures at a time.
+    /// batch in order, and runs `window_size` of the returned futures at a time, or more if the network adds a long
+    /// `latency` to each.
     pub(crate) fn new<F>(
-        in_flight_max: usize,
+        window_size: usize,
+        latency: impl Fn() -> Duration + Send,
         send: impl Fn(Vec<EncodedCommand>, Vec<T>) -> F + Send,
     ) -> (Self, impl Future<Output = ()> + Send)
     where
         F: Future<Output = Result<Proposed, ProposeError>> + Send + 'static,
     {
         let (queue, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        (Self(queue), run(in_flight_max, send, requests))
+        (Self(queue), run(SendWindow::new(window_size, Pacing::Even), latency, send, requests))
     }
 
     /// Queues commands that must stay together and in this order. Returns their outcomes.
@@ -70,22 +73,22 @@ impl<T: Send + 'static> Batcher<T> {
 }
 
 async fn run<T, F>(
-    in_flight_max: usize,
+    mut window: SendWindow,
+    latency: impl Fn() -> Duration,
     send: impl Fn(Vec<EncodedCommand>, Vec<T>) -> F,
     mut queue: mpsc::Receiver<Request<T>>,
 ) where
     F: Future<Output = Result<Proposed, ProposeError>> + Send + 'static,
 {
-    let in_flight = Arc::new(Semaphore::new(in_flight_max));
     let mut carried_over = None;
     loop {
-        let permit = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
         let first = match carried_over.take() {
             Some(request) => Some(request),
             None => queue.recv().await,
         };
         let Some(first) = first else { return };
 
+        window.ready(latency()).await;
         coalesce(&queue, first.bytes()).await;
         let (mut batch, next) = fill_batch(first, &mut queue);
         carried_over = next;
@@ -96,6 +99,7 @@ async fn run<T, F>(
             continue;
         }
 
+        let in_flight = window.record_send(batch.iter().map(Request::bytes).sum());
         let mut commands = Vec::new();
         let mut contexts = Vec::with_capacity(batch.len());
         let mut callers = WaitingCallers(Vec::with_capacity(batch.len()));
@@ -108,7 +112,7 @@ async fn run<T, F>(
         let sending = send(commands, contexts);
         tokio::spawn(async move {
             let result = sending.await;
-            drop(permit);
+            drop(in_flight);
             callers.respond(result);
         });
     }
@@ -192,7 +196,7 @@ mod tests {
             sent.send((contexts, respond)).expect("the test waits");
             async { response.await.expect("the test answers") }
         };
-        let (batcher, batching) = Batcher::new(1, send);
+        let (batcher, batching) = Batcher::new(1, || Duration::ZERO, send);
         tokio::spawn(batching);
         let propose = |context| {
             // Any command will do: a tick only expires old data.

@@ -29,6 +29,7 @@ mod options;
 mod proposer;
 mod read_index;
 mod revocations;
+mod send_window;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -79,10 +80,12 @@ pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
 use self::proposer::Proposer;
 pub(crate) use self::revocations::{RevocationSignal, RevocationWatch};
+pub(crate) use self::send_window::{Pacing, SendWindow};
 use self::timing::busy_leader::LateReplies;
 use self::timing::election_backoff::ElectionBackoff;
 pub(crate) use self::timing::log_clock::LogClock;
 use self::timing::runtime::RaftInstant;
+use self::transport::latency::NetworkLatency;
 use self::transport::network::Network;
 pub use self::transport::peers::Peers;
 use self::transport::piggyback::CommitPiggyback;
@@ -163,6 +166,7 @@ struct Inner {
     /// When this node last accepted an append of the leader.
     last_append: Mutex<RaftInstant>,
     round_trips: Mutex<RoundTrips>,
+    latency: NetworkLatency,
     /// The last term whose leader has begun a leadership transfer.
     last_leadership_transfer_term: AtomicU64,
     /// When this node last began to hand over its leadership.
@@ -217,12 +221,14 @@ impl Consensus {
         let clock = LogClock::new(replica.clone());
         let piggyback = CommitPiggyback::default();
         let late_replies = LateReplies::new(timing.heartbeat);
+        let latency = NetworkLatency::default();
         let network = Network {
             peers: peers.clone(),
             replica: replica.clone(),
             clock: clock.clone(),
             piggyback: piggyback.clone(),
             late_replies: late_replies.clone(),
+            latency: latency.clone(),
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
@@ -255,7 +261,12 @@ impl Consensus {
         let (leaders, leader_and_term) = watch::channel((None, 0));
         tasks.spawn("leader changes", leadership::publish_leader_changes(raft.clone(), leaders));
         let now = clock.clone();
-        let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), dedup_window, quotas);
+        let commit_latency = {
+            let latency = latency.clone();
+            move || latency.to_farthest_voter()
+        };
+        let (proposer, proposing) =
+            Proposer::new(raft.clone(), commit_latency, move || now.now(), dedup_window, quotas);
         tasks.spawn("proposer", proposing);
 
         let inner = Inner {
@@ -280,6 +291,7 @@ impl Consensus {
             membership_lock: tokio::sync::Mutex::default(),
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),
+            latency,
             last_leadership_transfer_term: AtomicU64::default(),
             resigned_at: Mutex::default(),
         };
@@ -336,6 +348,13 @@ impl Consensus {
     /// Notes that a follower has forwarded a write, and needs to learn of its commit without delay.
     pub(crate) fn record_forwarded_write(&self) {
         self.inner.piggyback.pause();
+    }
+
+    /// The time that the network adds to a request that the leader confirms with a majority. Other nodes need a second
+    /// round trip, to the leader.
+    pub(crate) fn confirmation_latency(&self) -> Duration {
+        let round_trips = if self.is_leader() { 1 } else { 2 };
+        self.inner.latency.to_farthest_voter() * round_trips
     }
 
     /// The state that this node has applied.

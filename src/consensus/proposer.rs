@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
@@ -19,8 +20,8 @@ use crate::histogram::DurationHistogram;
 use crate::state::log::Entry;
 use crate::state::{DedupWindow, EncodedCommand, Quotas};
 
-/// The maximum number of entries that are proposed but not yet applied. With two, the disk flushes one while the other
-/// is applied. More would only make the batches smaller.
+/// The number of entries that may be proposed but not yet applied on a local network. With two, the disk flushes one
+/// while the other is applied. More would only make the batches smaller.
 const ENTRIES_IN_FLIGHT: usize = 2;
 
 /// Proposes commands in batches. Cheap to clone.
@@ -39,9 +40,10 @@ pub(super) struct Proposer {
 
 impl Proposer {
     /// Creates the proposer and its batching task, which the caller must spawn. The task ends when all clones of the
-    /// proposer are dropped.
+    /// proposer are dropped. `latency` returns the time that the network adds to a commit.
     pub(super) fn new(
         raft: Raft,
+        latency: impl Fn() -> Duration + Send,
         clock: impl Fn() -> Timestamp + Send + 'static,
         dedup_window: DedupWindow,
         quotas: Quotas,
@@ -67,7 +69,7 @@ impl Proposer {
             }
         };
 
-        let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
+        let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, latency, propose);
         (Self { batcher, commit_latency: DurationHistogram::default(), pause_lock, resigned_term }, batching)
     }
 

@@ -118,7 +118,7 @@ pub use crate::consensus::{
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 pub(crate) use crate::consensus::{BackupOrigin, Erasure, MajorityCopy, RecoveryDataLoss};
-use crate::consensus::{Consensus, Leadership, Progress};
+use crate::consensus::{Consensus, Leadership};
 pub use crate::control::NodeState;
 pub(crate) use crate::control::capacity::NoRoom;
 pub use crate::control::readiness::NotReady;
@@ -167,8 +167,7 @@ struct Inner {
     /// Limits the CPU time that each client may use for long operations, such as searches.
     client_cpu_budgets: TokenBuckets<u64>,
     overload: Arc<Overload>,
-    /// When the leader was last asked for its commit index on behalf of readers, and its response.
-    last_commit_progress: Mutex<Option<(Instant, Option<Progress>)>>,
+    read_index_requests: consistent_reads::ReadIndexRequests,
     presence: LocalPresence,
     presence_expiry: Arc<PresenceExpiry>,
     /// Notified whenever this node has replicated presence changes.

@@ -368,7 +368,7 @@ impl Startup {
             frame_cache: FrameCache::default(),
             rollback_warning: Default::default(),
             replay_memory_budget: Default::default(),
-            last_commit_progress: Default::default(),
+            read_index_requests: Default::default(),
             buffered_outbox_rows: Default::default(),
             store_repair: Default::default(),
             backups: Default::default(),

@@ -70,6 +70,10 @@ impl SimNetwork {
         self.0.lock().expect("nothing panics under this lock")
     }
 
+    pub(super) fn shortest_round_trip(&self) -> Duration {
+        Duration::from_micros(2 * self.lock().latency_micros.start)
+    }
+
     /// The wall clock of all nodes and clients. That of the process stands still.
     pub(super) fn now(&self) -> Timestamp {
         Timestamp::now().plus(self.lock().started.elapsed())

@@ -119,8 +119,9 @@ impl World {
         let raft = Raft::new(node, Arc::new(config), network, log, machine).await.expect("the log is whole");
         raft.runtime_config().elect(true);
         let net = self.net.clone();
+        let latency = net.shortest_round_trip();
         let (proposer, proposing) =
-            Proposer::new(raft.clone(), move || net.now(), DedupWindow::default(), Quotas::default());
+            Proposer::new(raft.clone(), move || latency, move || net.now(), DedupWindow::default(), Quotas::default());
         let stop = CancellationToken::new();
         let managing = manage_membership(node, raft.clone(), replica.clone(), self.net.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));

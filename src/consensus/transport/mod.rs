@@ -1,6 +1,7 @@
 //! Raft's calls between nodes: sending them, answering them, and their encoding.
 
 pub(crate) mod call;
+pub(super) mod latency;
 pub(super) mod network;
 pub(super) mod peers;
 pub(super) mod piggyback;

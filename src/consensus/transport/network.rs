@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::call::{AskError, Call};
+use super::latency::NetworkLatency;
 use super::peers::Peers;
 use super::piggyback::CommitPiggyback;
 use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timestamped, TransferLeader};
@@ -28,6 +29,7 @@ use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
 use crate::consensus::disk::snapshot::FILE_ERROR_TEXT;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
+use crate::consensus::send_window::{Pacing, SendWindow};
 use crate::consensus::timing::busy_leader::LateReplies;
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
@@ -35,9 +37,13 @@ use crate::consensus::types::{LogId, RaftEntry, RaftNode, TypeConfig, Vote};
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Peer, Unanswered};
 
-/// The maximum number of unanswered append requests to one follower. A few are enough to hide the network's latency,
-/// since the follower's disk is the bottleneck.
+/// The number of append requests to one follower that may be unanswered on a local network. A few are enough, since
+/// the follower's disk is the bottleneck.
 const APPENDS_IN_FLIGHT: usize = 16;
+
+/// The maximum number of unanswered append requests to a distant follower. Each entry in flight may need two: one with
+/// the entry, and one with an earlier entry's commit.
+const PIPELINED_APPENDS_MAX: usize = 128;
 
 /// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as
 /// down, and its connection as broken.
@@ -73,6 +79,7 @@ pub(in crate::consensus) struct Network {
     /// Saves requests to followers by sending the commit index with the next entry instead of separately.
     pub(in crate::consensus) piggyback: CommitPiggyback,
     pub(in crate::consensus) late_replies: LateReplies,
+    pub(in crate::consensus) latency: NetworkLatency,
     pub(in crate::consensus) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(in crate::consensus) own_address: String,
@@ -285,32 +292,36 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     {
         let session = self.network.peers.next_append_session_id();
         let this = &*self;
-        let peer = self.peer();
+        let requests = Box::pin(this.network.piggyback.filter(input, |request| request.entries.is_empty()));
+        let window = SendWindow::new(APPENDS_IN_FLIGHT, Pacing::Immediate);
 
-        let replies =
-            this.network
-                .piggyback
-                .filter(input, |request| request.entries.is_empty())
-                // The appends are queued one after another, so that they arrive in order. Their responses are awaited
-                // concurrently.
-                .then(move |request| {
-                    let peer = peer.clone();
-                    async move {
-                        peer.queue(&this.omit_known_entries(Append { session, request }).await, APPEND_TIMEOUT).await
-                    }
-                })
-                .map(move |sent| async move {
-                    let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                    let sent_at = Instant::now();
-                    let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
+        // The appends are queued one after another, so that they arrive in order. Each is built only once it may be
+        // sent, so that it includes all entries up to then.
+        let queued =
+            stream::unfold((requests, window, self.peer()), move |(mut requests, mut window, peer)| async move {
+                window.ready(this.network.latency.to_node(this.target)).await;
+                let request = requests.next().await?;
+                let append = this.omit_known_entries(Append { session, request }).await;
 
-                    let is_heartbeat = this.channel == Channel::Control;
-                    if is_heartbeat {
-                        this.network.late_replies.record_reply(sent_at.elapsed());
-                    }
-                    Ok(reply.map_err(Into::into))
-                })
-                .buffered(APPENDS_IN_FLIGHT);
+                let in_flight = window.record_send(proposal_bytes(&append.request));
+                let sent = peer.queue(&append, APPEND_TIMEOUT).await;
+                Some(((sent, in_flight), (requests, window, peer)))
+            });
+
+        let replies = queued
+            .map(move |(sent, in_flight)| async move {
+                let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
+                let sent_at = Instant::now();
+                let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
+                drop(in_flight);
+
+                let is_heartbeat = this.channel == Channel::Control;
+                if is_heartbeat {
+                    this.network.late_replies.record_reply(sent_at.elapsed());
+                }
+                Ok(reply.map_err(Into::into))
+            })
+            .buffered(PIPELINED_APPENDS_MAX);
         async move { Ok(replies.boxed()) }.boxed()
     }
 
@@ -373,6 +384,7 @@ mod tests {
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let mut network = Network {
             late_replies: LateReplies::new(Duration::ZERO),
+            latency: NetworkLatency::default(),
             peers: Peers::new(own),
             clock: LogClock::new(replica.clone()),
             replica,

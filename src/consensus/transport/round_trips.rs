@@ -52,6 +52,8 @@ impl Consensus {
     /// Records how long another node took to respond to a small request.
     pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
+        self.inner.latency.record(node, round_trip.min(ROUND_TRIP_MAX), &membership);
+
         let voters = membership.voter_ids().count();
         let timing = self.inner.timing;
         // Learners that will soon be promoted count as voters.

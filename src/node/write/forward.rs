@@ -22,8 +22,9 @@ use crate::rpc::{CallError, Channel, Peer};
 use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
 
-/// Maximum concurrent calls to the leader. Commands that arrive in the meantime are batched into the next one.
-const CALLS_IN_FLIGHT_MAX: usize = 4;
+/// The number of concurrent calls to the leader on a local network. Commands that arrive in the meantime are batched
+/// into the next one.
+const CALLS_IN_FLIGHT: usize = 4;
 
 /// How long to wait for a former leader to report the outcome of its pending proposals, which its successor commits
 /// first. If the former leader is dead, callers see an election take this much longer.
@@ -55,8 +56,12 @@ impl Forwarder {
     pub(in crate::node) fn new(consensus: Consensus) -> (Self, impl Future<Output = ()> + Send) {
         let calls = InFlightCalls::default();
         let task_calls = calls.clone();
+        let latency = {
+            let consensus = consensus.clone();
+            move || consensus.confirmation_latency()
+        };
         let forward = move |commands, contexts| forward(consensus.clone(), task_calls.clone(), commands, contexts);
-        let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT_MAX, forward);
+        let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT, latency, forward);
         (Self { batcher, calls }, batching)
     }
 
