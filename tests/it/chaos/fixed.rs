@@ -24,6 +24,7 @@ fn the_fixed_scenarios_contain_every_fault_feature_and_protocol() {
 #[test]
 fn the_fixed_scenarios_contain_a_single_node_tiny_limits_and_every_workload() {
     assert!(any_scenario(|scenario| scenario.nodes == 1));
+    assert!(any_scenario(|scenario| scenario.round_trip.is_some()));
     assert!(any_scenario(|scenario| scenario.tiny_limits));
     assert!(any_scenario(|scenario| scenario.ephemerals));
     assert!(any_scenario(|scenario| scenario.competing_writers));

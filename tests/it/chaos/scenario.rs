@@ -24,6 +24,9 @@ const EXTRA_TOPICS: [usize; 6] = [0, 0, 0, 5000, 5000, 24_000];
 /// This disk size is enough for the largest number of topics.
 const MANY_TOPICS_DISK_BYTES: u64 = 256 * MIB;
 
+/// The round trip between voters in different regions.
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(60);
+
 const PHASES: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -31,6 +34,8 @@ pub(super) struct Scenario {
     pub(super) seed: u64,
     /// One or three.
     pub(super) nodes: usize,
+    /// The round trip between the voters, if they are distant.
+    pub(super) round_trip: Option<Duration>,
     /// The retention of each topic that evicts.
     pub(super) retentions: Vec<Retention>,
     pub(super) checkpoint_bytes: u64,
@@ -184,6 +189,7 @@ impl Scenario {
         let mut scenario = Self {
             seed,
             nodes: one_of(rng, &[1, 3, 3]),
+            round_trip: None,
             retentions: vec![retention(rng), retention(rng)],
             checkpoint_bytes: one_of(rng, &[16 * KIB, 256 * KIB, 2 * MIB, 16 * MIB]),
             checkpoint_interval: Duration::from_millis(one_of(rng, &[200, 200, 1000, 1000, 5000, 60_000])),
@@ -223,8 +229,11 @@ impl Scenario {
         if scenario.extra_topics > 0 && scenario.disk_bytes.is_some() {
             scenario.phases.push(FaultPhase::draw_disk_watermark(rng, scenario.nodes));
         }
-        // This depends on the seed's value and takes no draw, which leaves the fixed scenarios unchanged.
+        // These depend on the seed's value and take no draw, which leaves the fixed scenarios unchanged.
         scenario.ephemerals = matches!(seed % 6, 0 | 5) && scenario.nodes > 1 && scenario.extra_topics == 0;
+        if seed % 5 == 2 && scenario.nodes > 1 && scenario.extra_topics == 0 {
+            scenario.round_trip = Some(DISTANT_ROUND_TRIP);
+        }
         scenario
     }
 
@@ -233,6 +242,7 @@ impl Scenario {
         Self {
             seed,
             nodes: 3,
+            round_trip: None,
             retentions: vec![Retention::Messages(1000)],
             checkpoint_bytes: 64 * KIB,
             checkpoint_interval: Duration::from_millis(500),
@@ -297,9 +307,10 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { nodes, retentions, checkpoint_interval, grace, features, protocols, paces, receiver, .. } = self;
         let disks = self.disk_bytes.map_or("the machine's".to_owned(), |bytes| format!("{} MiB", bytes / MIB));
+        let distance = self.round_trip.map(|round_trip| format!(" {round_trip:?} apart")).unwrap_or_default();
         writeln!(
             f,
-            "  settings: {nodes} nodes, retention {retentions:?}, checkpoints at {} KiB or {checkpoint_interval:?}, \
+            "  settings: {nodes} nodes{distance}, retention {retentions:?}, checkpoints at {} KiB or {checkpoint_interval:?}, \
              erasing within {:?}, grace {grace:?}, disks {disks}",
             self.checkpoint_bytes / KIB,
             self.erase_within

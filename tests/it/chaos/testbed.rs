@@ -121,6 +121,9 @@ impl Testbed {
                 node.set_fsync_faults(fsync.clone());
                 self.fsyncs.push(fsync);
             }
+            if let Some(round_trip) = self.scenario.round_trip {
+                node.set_distance(round_trip).await;
+            }
             node.set_program(&self.program);
             node.start().await;
         }

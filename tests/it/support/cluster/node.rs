@@ -5,12 +5,14 @@ use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 use serde::Deserialize;
 
 use super::fsync::FsyncFaults;
 use super::reserved_address::ReservedAddress;
+use super::slow_link::PeerLink;
 use super::wait::wait_until;
 
 /// Lines of each node's log that are shown when a test fails.
@@ -38,6 +40,7 @@ pub(crate) struct Node {
     addresses: [ReservedAddress; 2],
     /// Its network namespace, if not that of the test.
     namespace: Option<String>,
+    peer_link: Option<PeerLink>,
     /// Limits files to a few megabytes, beyond which writes fail.
     limits_file_size: bool,
     /// The limit of open files, if not that of the test.
@@ -78,6 +81,7 @@ impl Node {
             arguments,
             addresses: [ReservedAddress::new(), ReservedAddress::new()],
             namespace: None,
+            peer_link: None,
             limits_file_size: false,
             descriptors_max: None,
             fsync_faults: None,
@@ -278,6 +282,15 @@ impl Node {
     /// Takes effect at the next start, as all setters below.
     pub(crate) fn set_namespace(&mut self, namespace: String) {
         self.namespace = Some(namespace);
+    }
+
+    /// Adds a round trip to all calls that other nodes make to this one. Call it before the node's first start.
+    pub(crate) async fn set_distance(&mut self, round_trip: Duration) {
+        let configured = self.arguments.iter().skip_while(|argument| *argument != "--peer-listen").nth(1);
+        let target = configured.unwrap_or(&self.addresses[1].address).parse().expect("an address");
+        let link = PeerLink::open(target, self.namespace.clone(), round_trip).await;
+        self.arguments.extend(["--advertise-peer".to_owned(), link.address.to_string()]);
+        self.peer_link = Some(link);
     }
 
     pub(crate) fn set_arguments(&mut self, arguments: &[&str]) {
