@@ -287,6 +287,25 @@ pub fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
     event(control.name(), control, id, out);
 }
 
+/// Encodes a [`Control::Gap`] with the field `lastMissed`, which has a cursor for each of its topics.
+pub(crate) fn detailed_gap(
+    gap: &Control<'_>,
+    last_missed: impl Iterator<Item = Position>,
+    id: Cursor,
+    out: &mut String,
+) {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct DetailedGap<'a> {
+        #[serde(flatten)]
+        gap: &'a Control<'a>,
+        last_missed: Vec<String>,
+    }
+
+    let last_missed = last_missed.map(|position| Cursor { position, ..id }.to_string()).collect();
+    event(gap.name(), &DetailedGap { gap, last_missed }, id, out);
+}
+
 /// Encodes a control event with any name and data. It serves the events and fields that the public [`Control`] enum
 /// lacks.
 pub(crate) fn event(name: &str, data: &impl Serialize, id: Cursor, out: &mut String) {

@@ -15,7 +15,7 @@ use crate::node::stream::StreamRequest;
 use crate::node::{Node, Start, Stream};
 
 /// The most topics that a gap names.
-const GAP_TOPICS_MAX: u8 = 100;
+const GAP_TOPICS_MAX: u16 = 100;
 
 /// The delay before a stream is reopened. A stream ends if the disk can't be read, or if streams are moved to other
 /// nodes.

@@ -98,6 +98,9 @@ pub(crate) struct SelectionQuery {
     /// instead of the full lists. Works only if `after` is a cursor.
     #[param(value_type = Option<String>, rename = "presenceVersions")]
     versions: Option<String>,
+    /// `detailed`: a `repl.gap` event also has the cursor of each topic's last missed message, in `lastMissed`.
+    #[param(value_type = Option<String>, rename = "gaps")]
+    wants_detailed_gaps: bool,
 }
 
 impl FromParameters for StreamQuery {
@@ -158,6 +161,7 @@ impl FromParameters for SelectionQuery {
             presence: presence.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
             users: users.iter().map(|user| UserId::parse(user)).collect::<Result<_, _>>()?,
             versions: parameters.take_one("presenceVersions")?,
+            wants_detailed_gaps: parameters.take_all("gaps")?.iter().any(|value| value == "detailed"),
         })
     }
 }
@@ -266,7 +270,7 @@ pub(crate) async fn stream_many_topics(
     }
 
     let known_versions = selection.known_presence_versions(query.after, app.node.epoch());
-    let SelectionQuery { topics, patterns, presence, users, .. } = selection;
+    let SelectionQuery { topics, patterns, presence, users, wants_detailed_gaps, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
     app.reject_presence_patterns(caller, &presence_targets).await?;
@@ -289,6 +293,7 @@ pub(crate) async fn stream_many_topics(
     }
 
     let request = query.into_stream_request(selection, presence_targets, &resume, caller, &app)?;
+    let request = if wants_detailed_gaps { request.with_detailed_gaps() } else { request };
     let poll = poll.to_poll_request(requester.kind);
     let opened = app
         .admit_and_open_stream(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester)

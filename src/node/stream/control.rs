@@ -45,8 +45,8 @@ impl Stream {
             let reported = reported_gaps.insert(topic.clone(), gap).unwrap_or_default();
             if gap.missed != reported.missed {
                 match gap.missed {
-                    Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
-                    Some(Missed::Deleted { .. }) => recreated.push(topic.clone()),
+                    Some(Missed::Evicted { up_to }) => evicted.push((topic.clone(), up_to)),
+                    Some(Missed::Deleted { up_to }) => recreated.push((topic.clone(), up_to)),
                     None => {}
                 }
             }
@@ -55,21 +55,49 @@ impl Stream {
             }
         }
 
-        let requested = self.cursor();
         if !evicted.is_empty() {
-            self.announce_gap(requested, gap_reason, &evicted, next);
+            self.announce_losses(gap_reason, evicted, next);
         }
         if !recreated.is_empty() {
-            self.announce_gap(requested, GapReason::Recreated, &recreated, next);
+            self.announce_losses(GapReason::Recreated, recreated, next);
         }
         // This gap needs its own event, because clients assume that a gap which names topics affects only those topics.
         if has_unnamed_gap {
-            self.announce_gap(requested, GapReason::Recreated, &[], next);
+            self.announce_gap(self.cursor(), GapReason::Recreated, &[], next);
         }
 
         for topic in deleted {
             self.push_control(&Control::Topic { topic: &topic, deleted: true });
         }
+    }
+
+    /// Reports one gap for several topics. `losses` has each topic with the position of its last missed message.
+    fn announce_losses(&mut self, reason: GapReason, mut losses: Vec<(TopicName, Position)>, next: Position) {
+        losses.truncate(self.gap_topics_max.into());
+        let topics: Vec<_> = losses.iter().map(|(topic, _)| topic.clone()).collect();
+        if !self.has_detailed_gaps {
+            return self.announce_gap(self.cursor(), reason, &topics, next);
+        }
+
+        // A recreated topic may have evicted newer messages too, for which there is no separate gap.
+        if reason == GapReason::Recreated {
+            self.node.inner.consensus.replica().read(|machine| {
+                for (topic, last_missed) in &mut losses {
+                    if let Some(Gap { missed: Some(later), .. }) = machine.gap(topic, *last_missed) {
+                        *last_missed = later.up_to();
+                    }
+                }
+            });
+        }
+
+        let gap = self.record_gap(self.cursor(), reason, &topics, next);
+        if let Some(poll) = self.poll_mut() {
+            poll.note_control_event(&gap);
+        }
+
+        let mut encoded = String::new();
+        frame::detailed_gap(&gap, losses.iter().map(|(_, last_missed)| *last_missed), self.cursor(), &mut encoded);
+        self.queue(encoded.as_bytes().into());
     }
 
     /// Tells the client of the next batch of deleted topics that were found while catching up. Returns whether there
@@ -86,6 +114,18 @@ impl Stream {
     /// Reports a gap to the client, and records it in the user's history. `next` is the position of the next available
     /// message.
     pub(super) fn announce_gap(&mut self, requested: Cursor, reason: GapReason, topics: &[TopicName], next: Position) {
+        let gap = self.record_gap(requested, reason, topics, next);
+        self.push_control(&gap);
+    }
+
+    /// Records a gap in the stream's state and in the user's history, and returns the event that reports it.
+    fn record_gap<'a>(
+        &mut self,
+        requested: Cursor,
+        reason: GapReason,
+        topics: &'a [TopicName],
+        next: Position,
+    ) -> Control<'a> {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
 
@@ -101,7 +141,7 @@ impl Stream {
             self.end_state.end(EndReason::Cut);
         }
 
-        self.push_control(&Control::Gap { requested, first_available, reason, topics });
+        Control::Gap { requested, first_available, reason, topics }
     }
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {

@@ -107,7 +107,8 @@ pub struct Stream {
     /// is a poll, or has been counted.
     resumed_with_gap: Option<bool>,
     history_bytes_max: u64,
-    gap_topics_max: u8,
+    gap_topics_max: u16,
+    has_detailed_gaps: bool,
     /// The queued events, which are sent before anything else.
     output_queue: Queue,
     last_sent: Instant,
@@ -181,6 +182,7 @@ impl Node {
             poll,
             history_bytes_max,
             gap_topics_max,
+            has_detailed_gaps,
             subscriber,
         } = request;
         let Subscriber { auth, key, allowed, address, cpu_account, skipped_session_check } = subscriber;
@@ -223,6 +225,7 @@ impl Node {
             resumed_with_gap: (matches!(start, Start::Cursor(_)) && poll.is_none()).then_some(false),
             history_bytes_max,
             gap_topics_max,
+            has_detailed_gaps,
             output_queue: Queue::new(),
             last_sent,
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),

@@ -9,7 +9,10 @@ use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
 use crate::node::{CpuAccount, PresenceTargets, PresenceUser};
 
-const GAP_TOPICS_MAX: u8 = 100;
+const GAP_TOPICS_MAX: u16 = 100;
+
+/// The limit for detailed gaps. It exceeds the number of topics that a request can select by name.
+const DETAILED_GAP_TOPICS_MAX: u16 = 500;
 
 #[derive(Clone, Debug)]
 pub(crate) struct StreamRequest {
@@ -33,7 +36,9 @@ pub(crate) struct StreamRequest {
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub(crate) history_bytes_max: u64,
     /// The most topics that one `repl.gap` names.
-    pub(crate) gap_topics_max: u8,
+    pub(crate) gap_topics_max: u16,
+    /// Whether a `repl.gap` also has the cursor of each topic's last missed message.
+    pub(crate) has_detailed_gaps: bool,
     pub(crate) subscriber: Subscriber,
 }
 
@@ -52,8 +57,14 @@ impl StreamRequest {
             poll: None,
             history_bytes_max: u64::MAX,
             gap_topics_max: GAP_TOPICS_MAX,
+            has_detailed_gaps: false,
             subscriber: Subscriber::default(),
         }
+    }
+
+    /// Requests gaps from which a client can tell which of its subscriptions are affected.
+    pub(crate) fn with_detailed_gaps(self) -> Self {
+        Self { gap_topics_max: DETAILED_GAP_TOPICS_MAX, has_detailed_gaps: true, ..self }
     }
 }
 
