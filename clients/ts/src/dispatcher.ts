@@ -1,7 +1,7 @@
 import {isAfter, isNewer, isRollback, isSameEpoch, type Cursor} from './cursor.js'
 import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
-import {GAP_TOPICS_MAX} from './limits.js'
+import {DETAILED_GAP_TOPICS_MAX, GAP_TOPICS_MAX} from './limits.js'
 import type {Gap, Message} from './message.js'
 import {createPositions, type Positions} from './positions.js'
 import {
@@ -42,6 +42,12 @@ export interface Dispatcher {
   dispatch(type: string, body: unknown, id: Cursor): boolean
   /** If a subscriber's queue is full, a promise that settles when all have space again. */
   drained(): Promise<unknown> | undefined
+}
+
+/** The data of a `repl.gap` event. */
+interface GapEvent extends Gap {
+  /** For each of the topics, the cursor of its last missed message. Nodes before 0.7.0 don't send it. */
+  readonly lastMissed?: readonly Cursor[]
 }
 
 /** @param restart Removes a subscriber, which needs a stream that begins at its call of `subscribe`. */
@@ -155,13 +161,15 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     runCallback(() => subscriber.ready())
   }
 
-  const dispatchGap = (gap: Gap, id: Cursor): void => {
-    const mayBeAny = !gap.topics[0] || gap.topics[GAP_TOPICS_MAX - 1]
-    for (const subscriber of mayBeAny ? attached : new Set(gap.topics.flatMap(attached.of))) {
+  const dispatchGap = ({lastMissed, ...gap}: GapEvent, id: Cursor): void => {
+    const topicsMax = lastMissed ? DETAILED_GAP_TOPICS_MAX : GAP_TOPICS_MAX
+    const namesAllTopics = gap.topics.length > 0 && gap.topics.length < topicsMax
+    for (const subscriber of namesAllTopics ? new Set(gap.topics.flatMap(attached.of)) : attached) {
       unsettle(subscriber)
       // The stream continues with new messages only.
       if (isRollback(gap)) subscriber.after = subscriber.start = undefined
-      const topics = gap.topics.filter((topic) => selects(subscriber.selection, topic))
+      const topics = gap.topics.filter((topic, index) => mayHaveMissed(subscriber, topic, lastMissed?.[index]))
+      const mayBeAny = !namesAllTopics || topics.length >= GAP_TOPICS_MAX
       // A deletion follows. It is a new one, but a starting subscriber may have moved to another stream by then.
       for (const topic of gap.reason === 'recreated' ? topics : []) {
         if (isStarting(subscriber)) recordDeletion(subscriber, topic, id, isReplay)
@@ -170,7 +178,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       // The first available message may be of another topic, and come before those that are lost.
       if (!mayBeAny && subscriber.after && !isAfter(gap.firstAvailable, subscriber.after))
         for (const topic of topics) defer(subscriber, topic, () => reportGap(subscriber, {...gap, topics: [topic]}))
-      else if (topics[0]) reportGap(subscriber, {...gap, topics})
+      else if (topics[0]) reportGap(subscriber, {...gap, topics: topics.slice(0, GAP_TOPICS_MAX)})
       // On its own, since a subscriber can't tell that its part of the list is cut short.
       if (mayBeAny) reportGap(subscriber, {...gap, topics: []})
     }
@@ -298,6 +306,12 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     },
   }
   return dispatcher
+}
+
+/** Whether a topic's lost messages concern a subscriber, which may be further ahead than its stream. */
+function mayHaveMissed({selection, after}: Subscriber, topic: string, lastMissed: Cursor | undefined): boolean {
+  const isPastLoss = after && lastMissed && !isAfter(lastMissed, after)
+  return !isPastLoss && selects(selection, topic)
 }
 
 /** Whether a subscriber wants only what happens after its call, and its stream may not have got there yet. */

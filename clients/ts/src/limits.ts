@@ -45,6 +45,9 @@ export const HANDOVER_MS = 2_000
 /** A gap names at most this many topics, and leaves out the others. */
 export const GAP_TOPICS_MAX = 100
 
+/** The same limit for a gap that has `lastMissed`. */
+export const DETAILED_GAP_TOPICS_MAX = 500
+
 /** Topics whose subscribers are cached. */
 export const CACHED_TOPICS_MAX = 10_000
 

@@ -38,6 +38,8 @@ export interface StateStore {
   aheadMs: number
   /** Whether a broker has ever answered, so that its address is right. */
   hasMetBroker: boolean
+  /** Whether a replacement has begun with a gap, so that later streams ask for detailed gaps at once. */
+  expectsGaps: boolean
   /** How often the client has tried again after it was offline or denied. */
   retries: number
   /** The error of a gateway's last denial, until the client is connected again. */
@@ -71,6 +73,7 @@ export function createStateStore(clock: Clock): StateStore {
     aheadMs: 0,
     publishes: 0,
     hasMetBroker: false,
+    expectsGaps: false,
     retries: 0,
     set(next) {
       const current = states.state

@@ -106,6 +106,7 @@ export function openStream(
   let generation = 0
   /** With `tokenFor`: whether the connection selects a topic that no token was requested for. */
   let hasNewTopic = false
+  let wantsDetailedGaps = false
   let attempts = 0
   /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -130,7 +131,12 @@ export function openStream(
     const start = oldest ? {after: oldest} : requested ? positionOf(requested) : from
     // Older nodes ignore the versions, and send whole lists.
     const versions = lists.some(Boolean) ? `&presenceVersions=${lists.map((list) => list?.version).join('.')}` : ''
-    return streamPath(selection, start, context.user) + versions
+
+    // Only a detailed gap shows whether it concerns the subscribers that are ahead of the oldest cursor.
+    const hasSeveralCursors = stream.replaces.length > 1 || stream.positions.cursors().some((own) => own !== oldest)
+    wantsDetailedGaps = hasSeveralCursors || context.states.expectsGaps
+    const gaps = oldest && wantsDetailedGaps ? '&gaps=detailed' : ''
+    return streamPath(selection, start, context.user) + versions + gaps
   }
 
   /** If a loop is not reading, returns a promise that settles when it is. Warns if others wait for it for long. */
@@ -144,7 +150,7 @@ export function openStream(
   const sink = (markHealthy: () => void, onTokenEnded: () => void): Required<ConnectionSink> => {
     const route = {url: stream.url, ...(context.buffering.isPolling && {transport: 'polling' as const})}
     let hasOpened = false
-    let isTooLate = false
+    let isAbandoned = false
     let sample: TimeSample
     let skippedChars = 0
 
@@ -160,15 +166,22 @@ export function openStream(
     return {
       response: (received) => (context.states.sample = sample = received),
       event({type, data, id}) {
-        if (signal.aborted || isTooLate) return
+        if (signal.aborted || isAbandoned) return
+        // The stream that is being replaced may have delivered the lost messages. It continues while this one asks again.
+        if (type === 'repl.gap' && stream.replaces.length > 0 && !wantsDetailedGaps) {
+          context.states.expectsGaps = true
+          isAbandoned = true
+          return stream.reconnect()
+        }
+
         if (!hasOpened) {
           attempts = 0
           stream.isRejected = false
           context.states.hasMetBroker = true
           if (needs && hasNewTopic) needs.expectsRejection = false
           owner.opened(stream)
-          isTooLate = !locateStarts(context, stream.positions.unsettled, sample, requested)
-          if (isTooLate) return stream.reconnect()
+          isAbandoned = !locateStarts(context, stream.positions.unsettled, sample, requested)
+          if (isAbandoned) return stream.reconnect()
           hasOpened = true
           setState({kind: 'catching-up', ...route})
         }

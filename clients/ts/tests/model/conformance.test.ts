@@ -30,6 +30,19 @@ const CASES: Record<string, (session: Session) => Promise<void>> = {
     }
   },
 
+  async 'detailed gaps'(session) {
+    await session.publish('chat', 'none', 'news:2', 'few', 'none')
+    await session.target.delete('news:2')
+    await session.target.delete('few')
+    await session.publish('few', 'few', 'none', 'few', 'chat')
+
+    // The order of a gap's topics is unspecified, so each gap here has one.
+    for (const names of ['topic=few&topic=chat', 'topic=none&match=news:*']) {
+      for (const after of [FOREIGN_CURSOR, ...session.cursors])
+        await session.replay(`${names}&after=${after}&gaps=detailed`)
+    }
+  },
+
   async 'live events'(session) {
     const stream = await session.open('topic=none&match=news:*&presence=lobby&user=bob')
     await stream.readUntil('repl.ready')

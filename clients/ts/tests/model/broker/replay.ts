@@ -30,6 +30,14 @@ export function replayTail(log: Log, names: readonly string[], count: number): R
   return replayOf(log, log.retained(names).filter(isInTail))
 }
 
+/** The gap as a node reports it to a stream with `gaps=detailed`. */
+export function withLastMissed(log: Log, gap: Gap): Gap & {lastMissed?: string[]} {
+  if (gap.reason === 'epoch') return gap
+
+  const lostIn = (topic: string): Entry[] => log.select([topic]).filter((entry) => log.losses.has(entry))
+  return {...gap, lastMissed: gap.topics.map((topic) => log.cursor(lostIn(topic).at(-1)?.position))}
+}
+
 function fromEarliest(log: Log, names: readonly string[]): Replay {
   const replay = replayOf(log, log.retained(names))
   const topics = topicsOf(log.select(names).filter((entry) => log.losses.get(entry) === 'retention'))

@@ -3,7 +3,7 @@ import {includes} from '../topics.js'
 import {STREAM_HEADERS, type HttpRequest, type HttpResponse} from './http.js'
 import type {Entry, Log} from './log.js'
 import {PresenceWatch, type Presence} from './presence.js'
-import {replayAfter, replayTail} from './replay.js'
+import {replayAfter, replayTail, withLastMissed} from './replay.js'
 
 const KEEP_ALIVE_MS = 15_000
 
@@ -116,8 +116,9 @@ export class Stream {
         ? replayTail(log, this.#names, Number(tail))
         : replayAfter(log, this.#names, this.#after, clock.date())
 
+    const isDetailed = this.#query.get('gaps') === 'detailed'
     this.#position = start
-    for (const gap of gaps) this.#send('repl.gap', gap)
+    for (const gap of gaps) this.#send('repl.gap', isDetailed ? withLastMissed(log, gap) : gap)
     for (const topic of deleted) this.#send('repl.topic', {topic, deleted: true})
     for (const entry of entries) this.sendMessage(entry)
 

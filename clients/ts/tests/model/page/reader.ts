@@ -114,16 +114,14 @@ class Reader extends Watch {
     if (this.#tail) this.#ledger.waive(({topic, time}) => RETENTION[topic] === 0 || time <= this.calledAt + PROMPT_MS)
   }
 
-  /** Each topic of a gap must have lost a message from after the subscription's start. */
-  #hasReason({reason, topics, requested, firstAvailable}: Gap): boolean {
+  /** Each topic of a gap must have lost a message from after the subscription's start, which it hasn't received. */
+  #hasReason({reason, topics, firstAvailable}: Gap): boolean {
     const {broker} = this.page.world
     const log = broker.logOf(firstAvailable)
     if (reason === 'epoch') return log !== broker.logs[0]
 
-    // A stream that resumes for several subscriptions begins at their oldest cursor: see docs/protocol.md.
-    const hasCursor = this.#isReady || (typeof this.#from === 'object' && 'after' in this.#from)
     const isWanted = (entry: Entry): boolean =>
-      hasCursor ? isHistory(entry, {after: requested}) : this.#expectsReplay || this.#mayBeAfterStart(entry)
+      !this.#received.includes(entry) && (this.#expectsReplay || this.#mayBeAfterStart(entry))
 
     const lost = log.select(this.names).filter((entry) => log.losses.has(entry) && isWanted(entry))
     return topics.length > 0 && topics.every((topic) => lost.some((entry) => entry.topic === topic))
