@@ -149,6 +149,7 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
     },
     close() {
       context.closing.abort()
+      context.tokens.close()
       transport.close()
     },
   }

@@ -32,6 +32,8 @@ export interface Request {
   readonly onContentRejected?: (origin: Origin | undefined) => void
   /** @internal Set if this is the rest of a request that has shrunk, or a part of one that was split. */
   readonly origin?: Origin | undefined
+  /** @internal Whether the user has changed since the content was queued. It is checked before each attempt. */
+  readonly isOfPreviousUser?: () => boolean
 }
 
 /** @internal For how long, and in whose name, a request may have taken effect. */

@@ -123,11 +123,21 @@ export function createPublisherQueue(
   const {lines, add} = createQueue<Publish>({
     batchMax: Math.min(batchMax, BATCH_LINES_MAX),
     linger: async () => lingerMs > 0 && sleep(systemClock, lingerMs, signal).catch(() => {}),
-    async post({open: [first], content, request, split}) {
+    async post({open, content, request, split}) {
+      const [first] = open
+      const isOfPreviousUser = (): boolean => [...open].some((line) => line.hasUserChanged?.())
       try {
-        if (first?.hasUserChanged?.()) throw userChanged()
+        if (isOfPreviousUser()) throw userChanged()
         const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
-        return await client.request({method: 'POST', path, ...request, ...content(), signal, patienceMs})
+        return await client.request({
+          method: 'POST',
+          path,
+          ...request,
+          ...content(),
+          signal,
+          patienceMs,
+          isOfPreviousUser,
+        })
       } catch (error) {
         // All that wait are the previous user's.
         if (error instanceof ReplError && error.code === 'user-changed') for (const line of lines) line.reject(error)

@@ -21,6 +21,7 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   const [{tokens, renewals, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
   tokens.refreshes++
+  tokens.session = {}
   tokens.presumedUser = undefined
   tokens.retryAt = 0
   // That new tokens were useless says nothing about the new permissions, or about the next user.

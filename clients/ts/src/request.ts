@@ -27,7 +27,7 @@ export interface Attempts {
  */
 export function request(
   context: Context,
-  {patienceMs: retryTimeoutMs = 30_000, shrink, onContentRejected, origin, ...init}: Request,
+  {patienceMs: retryTimeoutMs = 30_000, shrink, onContentRejected, origin, isOfPreviousUser, ...init}: Request,
   custom?: Attempts,
 ): Promise<ApiResponse> {
   const {clock, states, tokens, needs, timeoutMs} = context
@@ -65,7 +65,7 @@ export function request(
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
       user = userOf(token)
-      if (user !== (sender ?? user) || hasUserChanged()) throw userChanged()
+      if (user !== (sender ?? user) || hasUserChanged() || isOfPreviousUser?.()) throw userChanged()
       const isFirst = !isRetry
       isRetry = true
       const sent = {...init, ...custom?.content(user), path: isFirst ? path : nextPath()}

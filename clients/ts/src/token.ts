@@ -17,6 +17,12 @@ export type TokenSource = string | ((reason: TokenReason) => string | Promise<st
  */
 export type TokenChange = 'token' | 'refresh' | 'user'
 
+/** A period in which the application has signalled no change of user. `refreshToken` and `close` end it. */
+export interface Session {
+  /** The user of the last token that was requested in this period, even if the token arrived too late to be used. */
+  user?: string
+}
+
 /** What a fetch is rejected with when the last holder releases the token. */
 export const FETCH_CANCELLED = new Error('the client is idle')
 
@@ -39,6 +45,7 @@ export interface TokenProvider {
   user: string | undefined
   /** The same, unless the client was idle or `refreshToken` was called since. A call that gets no token is this user's. */
   presumedUser?: string | undefined
+  session: Session
   /** After a failed fetch, `get` repeats its error until this time. Set it to 0 if a fetch may succeed now. */
   retryAt: number
   /** How often the user has changed. */
@@ -77,6 +84,8 @@ export interface TokenProvider {
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (change: TokenChange) => void): () => void
   notify(change: TokenChange): void
+  /** Records that the client was closed, perhaps at a sign-out. Its pending requests still get tokens. */
+  close(): void
 }
 
 export function createTokenProvider(
@@ -91,6 +100,7 @@ export function createTokenProvider(
   /** The reason for the next fetch. */
   let reason: TokenReason = 'first'
   let hasSeenJwt = false
+  let isClosed = false
   /** How often `refreshToken` had been called when the last token arrived. */
   let refreshesAtToken = 0
   /** Increases when the answers to earlier fetches become outdated. */
@@ -120,6 +130,10 @@ export function createTokenProvider(
 
   /** An answer that comes after the limit still counts, unless another came first. */
   const fetchToken = async (why = reason): Promise<void> => {
+    // By the time that a closed client repeats a fetch, the next user may have signed in.
+    if (isClosed && failures > 0) tokens.session = {}
+
+    const {session} = tokens
     const asked = round
     cancel()
     cancel = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
@@ -127,6 +141,7 @@ export function createTokenProvider(
       // A proxy's "Bad Gateway" looks like the placeholder of a program whose broker asks for no tokens.
       const form = hasSeenJwt ? JWT : why === 'refused' ? /^\S+$/ : TOKEN
       const next = checkToken(await (source as Exclude<TokenSource, string>)(why), form)
+      session.user = userOf(next)
       if (asked === round) tokens.set(next ?? '')
     } catch (error) {
       if (asked === round) fail(error)
@@ -169,6 +184,7 @@ export function createTokenProvider(
     isFetched,
     mayChange: isFetched,
     user: isFetched ? undefined : userOf(token),
+    session: {},
     retryAt: 0,
     userChanges: 0,
     refreshes: 0,
@@ -258,18 +274,28 @@ export function createTokenProvider(
       }
       for (const listener of listeners) listener(change)
     },
+    close() {
+      isClosed = true
+      // If the user isn't known, the next token shows who has made the pending calls.
+      if (tokens.presumedUser !== undefined) tokens.session = {}
+    },
   }
   return tokens
 }
 
 /**
- * Returns a function that tells whether `refreshToken` has found another user since this call, or can't rule one out.
+ * Returns a function that tells whether the user has changed since this call, or `refreshToken` can't rule that out.
  * That protects requests whose user isn't known: those with a session cookie, or without a token yet.
  */
 export function watchUser(tokens: TokenProvider): () => boolean {
-  const {userChanges, refreshes} = tokens
-  // What follows `refreshToken` belongs to the user that it finds, although their token arrives later.
-  return () => tokens.userChanges > userChanges && tokens.userSince > refreshes && tokens.refreshes > refreshes
+  const {userChanges, refreshes, session} = tokens
+  return () => {
+    const areBothKnown = session.user !== undefined && tokens.session.user !== undefined
+    if (areBothKnown && session.user !== tokens.session.user) return true
+
+    // What follows `refreshToken` belongs to the user that it finds, although their token arrives later.
+    return tokens.userChanges > userChanges && tokens.userSince > refreshes && tokens.refreshes > refreshes
+  }
 }
 
 /** The `sub` of a token; empty if it has none, or is not a JWT. */

@@ -1,6 +1,6 @@
-import {expect, test} from 'vitest'
+import {describe, expect, test} from 'vitest'
 
-import {refreshToken} from '../src/index.js'
+import {createPublisher, refreshToken} from '../src/index.js'
 import {Simulation} from './support/simulation.js'
 
 test("the next user's publish gets a new token, although the previous user's were useless", async () => {
@@ -29,4 +29,83 @@ test("a publish from before the next user's first token survives their next refr
   const published = client.publish('chat', 1)
   await world.measure(signedIn)
   await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toMatchObject({seq: 1})]))
+})
+
+describe('publishes that have had no token', () => {
+  /** A page that has published as Ada. Its token route takes 300 ms, and fails while nobody is signed in. */
+  async function start() {
+    const world = new Simulation()
+    const cookie = {user: 'ada'}
+    const client = world.connect({
+      async token() {
+        const {user} = cookie
+        await world.clock.wait(300)
+        if (!user) throw new Error('401')
+        return world.sign(['*'], user)
+      },
+    })
+    await world.measure(client.publish('chat', 0))
+
+    /** Publishes directly, behind another message, and through a publisher. Resolves with the distinct outcomes. */
+    const publish = async (): Promise<string> => {
+      const calls = [client.publish('chat', 1), client.publish('chat', 2), createPublisher(client, 'jobs').publish(3)]
+      const results = await Promise.allSettled(calls)
+      return [...new Set(results.map((result) => ('reason' in result ? result.reason.code : 'stored')))].join()
+    }
+    return {world, cookie, client, publish}
+  }
+
+  const OUTCOMES = [
+    ['ada', 'stored'],
+    ['bob', 'user-changed'],
+  ]
+
+  test.each(OUTCOMES)('made by %s just before Ada signs in again: %s', async (user, outcome) => {
+    const {world, cookie, client, publish} = await start()
+    cookie.user = user
+    await refreshToken(client)
+    const published = publish()
+    await world.clock.advance(100)
+
+    cookie.user = 'ada'
+    await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toBe(outcome)]))
+  })
+
+  test.each(OUTCOMES)("when a closed client's token route recovers for %s: %s", async (user, outcome) => {
+    const {world, cookie, client, publish} = await start()
+    cookie.user = ''
+    const published = publish()
+    client.close()
+    await world.clock.advance(1_000)
+
+    cookie.user = user
+    await world.measure(expect(published).resolves.toBe(outcome))
+  })
+
+  test.each(OUTCOMES)('when a subscribed client is closed as %s signs in: %s', async (user, outcome) => {
+    const {world, cookie, client, publish} = await start()
+    await world.measure(client.subscribe('news').ready)
+    const published = publish()
+    client.close()
+
+    cookie.user = user
+    await world.measure(expect(published).resolves.toBe(outcome))
+  })
+
+  test.each(OUTCOMES)('when a subscribed client calls refreshToken as %s signs in: %s', async (user, outcome) => {
+    const {world, cookie, client, publish} = await start()
+    await world.measure(client.subscribe('news').ready)
+    const published = publish()
+
+    cookie.user = user
+    await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toBe(outcome)]))
+  })
+
+  test('are stored if the next user makes them on an idle client, and closes it at once', async () => {
+    const {world, cookie, client, publish} = await start()
+    cookie.user = 'bob'
+    const published = publish()
+    client.close()
+    await world.measure(expect(published).resolves.toBe('stored'))
+  })
 })
