@@ -1,5 +1,5 @@
 import {createContext, type Context} from './context.js'
-import {createOutbox} from './outbox.js'
+import {createPublish} from './publishing.js'
 import {createTransport, type Transport} from './transport.js'
 import type {ApiResponse, Request} from './http.js'
 import {internals} from './internals.js'
@@ -120,7 +120,8 @@ export function createClient(options: ClientOptions): Client {
 export function assembleClient({topics, onGap}: ClientOptions, context: Context, transport: Transport): Client {
   const {states} = context
   const subscriptionContext = {...context, transport: withResubscription(transport, states), schemas: topics, onGap}
-  const publish = createOutbox(context, (topic, value) => client.check(topic, value))
+  const publish = createPublish(context, (topic, value) => client.check(topic, value))
+
   const client: Client = {
     get state() {
       return states.state
@@ -142,7 +143,7 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
     publish: async (topic, value, options) => publish(topic, value, options),
     request: (init) => request(context, init),
     check(topic, value) {
-      // Sent unchanged: a schema that transforms values does so when they are read.
+      // The value is sent unchanged. A schema that transforms values does so when they are read.
       const schema = schemaOf(topics, topic)
       if (schema) check(schema, topic, value)
       return value
@@ -153,6 +154,7 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
       transport.close()
     },
   }
+
   internals.set(client.onState, [context, transport])
   return client
 }

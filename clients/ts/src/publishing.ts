@@ -13,12 +13,12 @@ import {userOf, watchUser} from './token.js'
 /** A call of `publish`. */
 interface Publish extends Outgoing {
   readonly type: string | undefined
-  /** Whether it must not be tried again after this wait. */
+  /** Whether the retry timeout would have expired after this wait. */
   isLate(waitMs: number): boolean
-  /** If it had to wait for others: the only user in whose name it is sent. */
+  /** The only user as whom the message may be sent. It is set if the message was queued behind others. */
   user?: string | undefined
   hasUserChanged(): boolean
-  /** The result of the `latest` value that replaces it. */
+  /** The result of a newer `latest` value, which replaces this one instead of a retry. */
   successor?: Promise<Acknowledgement>
 }
 
@@ -26,7 +26,7 @@ interface Publish extends Outgoing {
 interface Destination {
   readonly topic: string
   readonly queue: Queue<Publish>
-  /** The lines that a newer value replaces. */
+  /** The pending `latest` values, which a newer value may replace. */
   readonly latest: Set<Publish & Line>
   /** The last backoff, and its cause. */
   wait?: {readonly endsAt: number; readonly error: UnavailableError}
@@ -38,7 +38,7 @@ interface Destination {
  * Creates the `publish` of a client, with a queue for each topic. Apart from their order, publishes are independent:
  * each has its own result, signal and retry timeout.
  */
-export function createOutbox(
+export function createPublish(
   context: Context,
   check: (topic: string, value: unknown) => unknown,
 ): (topic: string, value: unknown, options?: PublishOptions) => Promise<Acknowledgement> {
@@ -60,26 +60,30 @@ export function createOutbox(
     const {latest, key = latest ? undefined : randomKey(), headers, type, end, signal} = options
     const {patienceMs = latest ? LATEST_RETRY_TIMEOUT_MS : PUBLISH_RETRY_TIMEOUT_MS} = options
     if (latest && (key || end)) throw new TypeError('latest excludes key and end')
+
     const json = guard(topic, end, () => {
       throwIfAborted(signal)
       return messageJson({value: check(topic, value), headers, type, end})
     })
+
     const ageMs = stopwatch(clock)
-    const busy = destinations.get(topic)
-    const destination = busy ?? open(topic)
+    const existing = destinations.get(topic)
+    const destination = existing ?? open(topic)
     const release = tokens.hold()
     const {presumedUser} = tokens
     const stopListening = onAbort(signal, (reason) => line.reject(reason))
+
     const line = destination.queue.add({
       json,
       key,
       end,
       latest,
       type,
-      isLate: (waitMs) =>
-        ageMs() + waitMs > patienceMs &&
-        (patienceMs !== PUBLISH_RETRY_TIMEOUT_MS ||
-          clock.now() + waitMs > (destination.notBefore ?? -Infinity) + patienceMs),
+      isLate(waitMs) {
+        const extendedDeadline = (destination.notBefore ?? -Infinity) + patienceMs
+        const isExtended = patienceMs === PUBLISH_RETRY_TIMEOUT_MS && clock.now() + waitMs <= extendedDeadline
+        return ageMs() + waitMs > patienceMs && !isExtended
+      },
       hasUserChanged: watchUser(tokens),
       onSettled() {
         destination.latest.delete(line)
@@ -88,16 +92,21 @@ export function createOutbox(
       },
     })
     if (latest) replaceOlder(destination.latest, line)
-    if (busy?.wait && line.isLate(busy.wait.endsAt - clock.now())) line.reject(busy.wait.error)
-    else if (busy)
+
+    if (existing?.wait && line.isLate(existing.wait.endsAt - clock.now())) {
+      line.reject(existing.wait.error)
+    } else if (existing) {
+      // Find out now who is publishing, since the user may change while the message waits.
       tokens.get().then(
         (token) => (line.user = userOf(token)),
         () => (line.user = presumedUser),
       )
+    }
     return line.result
   }
 }
 
+/** Lets a `latest` value replace the pending ones of the same type. */
 function replaceOlder(latest: Destination['latest'], line: Publish & Line): void {
   for (const older of latest) {
     if (older.type !== line.type) continue
@@ -107,31 +116,35 @@ function replaceOlder(latest: Destination['latest'], line: Publish & Line): void
   latest.add(line)
 }
 
-/** Each attempt has the lines that are still wanted. */
+/** Sends a batch with retries. Each attempt leaves out the messages that were aborted, replaced or have timed out. */
 async function post(context: Context, destination: Destination, batch: Batch<Publish>): Promise<ApiResponse> {
   const {topic, queue, latest} = destination
   const {open} = batch
   const attempts: Attempts = {
     content(user) {
       for (const line of open) {
+        const isOtherUser = line.user !== undefined && line.user !== user
         if (line.successor) line.resolve(line.successor)
-        else if (user !== (line.user ?? user) || line.hasUserChanged()) line.reject(userChanged())
+        else if (isOtherUser || line.hasUserChanged()) line.reject(userChanged())
       }
       return batch.content()
     },
     waitMs(ms, error) {
-      if (ms > LATEST_BACKOFF_MS_MAX && !error.retryMs && [...open].every((line) => line.latest))
-        ms = LATEST_BACKOFF_MS_MAX
+      const hasOnlyLatest = [...open].every((line) => line.latest)
+      if (hasOnlyLatest && !error.retryMs) ms = Math.min(ms, LATEST_BACKOFF_MS_MAX)
+
       destination.wait = {endsAt: context.clock.now() + ms, error}
       if (error.status === 429 && error.retryMs) destination.notBefore = destination.wait.endsAt
       for (const line of queue.lines) if (line.isLate(ms)) line.reject(error)
       return ms
     },
   }
+
   try {
     return await request(context, {method: 'POST', path: topicPath(topic), ...batch.request}, attempts)
   } finally {
-    for (const line of latest)
+    for (const line of latest) {
       if (!line.isSent && line.isLate(0)) line.reject(new UnavailableError('timeout', 'the value is stale'))
+    }
   }
 }
