@@ -10,7 +10,7 @@ export interface Clock {
   random(): number
 }
 
-/** Above this, `setTimeout` fires at once. */
+/** The longest delay that `setTimeout` supports. With a longer one, it fires at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 export const systemClock: Clock = {

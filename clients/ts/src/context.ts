@@ -13,9 +13,11 @@ export interface Context {
   readonly fetch: typeof globalThis.fetch
   readonly nodes: Nodes
   readonly tokens: TokenProvider
-  /** Set if the application has a `tokenFor` function. */
+  /**
+   * The topics that the next token should allow. They are tracked only if the application has a `tokenFor` function.
+   */
   readonly needs: Needs | undefined
-  /** The recent new tokens that didn't help. */
+  /** Recent token renewals whose requests have not succeeded. They count against the limits in `renewal.ts`. */
   readonly renewals: Set<UselessRenewal>
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
@@ -52,6 +54,7 @@ export function createContext({
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
   const needs = tokenFor && createNeeds(tokenFor)
+
   return {
     clock,
     fetch,

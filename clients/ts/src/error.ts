@@ -35,7 +35,9 @@ export class ReplError extends Error {
 /** @internal What the retry policy needs to know about an error response. */
 export interface ErrorResponse {
   readonly isBroker: boolean
-  /** The broker's problem document. Of anybody else's body it has only the `code`. */
+  /**
+   * The broker's problem document. For a response from a proxy, it has only the body's `code` and a generic `detail`.
+   */
   readonly problem: Readonly<Record<string, unknown>>
   /** Whether the request was large enough to exceed a proxy's limit. */
   readonly isLarge: boolean

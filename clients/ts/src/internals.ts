@@ -7,3 +7,9 @@ import type {Transport} from './transport.js'
  * or a proxy of the client has too. An application's own implementation of `Client` has no entry.
  */
 export const internals = new WeakMap<Client['onState'], readonly [Context, Transport]>()
+
+/** The context of a client, or `undefined` for an application's own implementation of `Client`. */
+export function contextOf(client: Pick<Client, 'onState'>): Context | undefined {
+  const [context] = internals.get(client.onState) ?? []
+  return context
+}

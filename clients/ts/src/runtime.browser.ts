@@ -1,7 +1,7 @@
 import type * as server from './runtime.js'
 
-/** What bundlers give a page in place of `runtime.ts`, by `browser` in package.json. */
+/** Browsers need no workarounds. Bundlers use this file instead of `runtime.ts`, as `browser` in package.json says. */
 export const withRoomForStream: typeof server.withRoomForStream = (_, run) => run()
 
-/** A page has too few connections for this remedy. */
+/** Warnings don't suggest `streamPerSubscription` in browsers, which allow too few connections for it. */
 export const SEPARATE_STREAMS = ''

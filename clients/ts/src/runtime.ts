@@ -1,13 +1,13 @@
 import {UnavailableError} from './error.js'
 import type {StateStore} from './state.js'
 
-/** How many requests Bun's `fetch` runs at once by default. It queues the others without a word. */
+/** How many requests Bun's `fetch` runs at once by default. It silently queues the others. */
 const BUN_REQUESTS_MAX = 256
 
-/** How many of them streams leave to other requests. */
+/** How many of Bun's concurrent requests are reserved for requests other than streams. */
 const BUN_REQUESTS_SPARE = 6
 
-/** The remedy for subscriptions that get in each other's way. */
+/** Advice that is appended to warnings about subscriptions that can't share a stream well. */
 export const SEPARATE_STREAMS = ' In a server, set streamPerSubscription.'
 
 interface Runtimes {
@@ -19,15 +19,15 @@ interface Runtimes {
 let streams = 0
 
 /**
- * In Deno, the connections of streams. Its `fetch` sends everything over one HTTP/2 connection, and queues what exceeds
- * the server's limit for that, such as the 128 streams of nginx.
+ * The HTTP/1.1 client for streams in Deno. Deno's default client sends everything over one HTTP/2 connection, and
+ * queues the requests beyond the server's limit, such as the 128 of nginx.
  */
 let client: {close(): void} | undefined
 
 /**
  * Runs a stream so that it can't hold up other requests. `run` gets options for `fetch`.
  *
- * @throws {UnavailableError} The runtime has no room for it.
+ * @throws {UnavailableError} The runtime allows no more concurrent requests.
  */
 export async function withRoomForStream(states: StateStore, run: (init?: object) => Promise<void>): Promise<void> {
   const {Bun, Deno} = globalThis as Runtimes
@@ -37,11 +37,16 @@ export async function withRoomForStream(states: StateStore, run: (init?: object)
     states.warn(text)
     throw new UnavailableError('no-way', text)
   }
+
   client ??= Deno?.createHttpClient?.({http2: false})
   streams++
   try {
     await run(client && {client})
   } finally {
-    if (!--streams) client = void client?.close()
+    streams--
+    if (streams === 0) {
+      client?.close()
+      client = undefined
+    }
   }
 }

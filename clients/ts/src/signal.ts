@@ -10,7 +10,8 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
 export function abortable<T>(signal: AbortSignal | undefined, promise: Promise<T>): Promise<T> {
   if (!signal) return promise
   return new Promise<T>((resolve, reject) => {
-    promise.then(resolve, reject).finally(onAbort(signal, reject))
+    const stopListening = onAbort(signal, reject)
+    promise.then(resolve, reject).finally(stopListening)
     throwIfAborted(signal)
   })
 }
@@ -18,14 +19,15 @@ export function abortable<T>(signal: AbortSignal | undefined, promise: Promise<T
 /** Waits, or rejects as soon as the signal aborts. */
 export function sleep(clock: Clock, ms: number, signal: AbortSignal | undefined): Promise<void> {
   let cancel: () => void
-  const over = new Promise<void>((resolve) => (cancel = clock.after(ms, resolve)))
-  return abortable(signal, over).finally(() => cancel())
+  const elapsed = new Promise<void>((resolve) => (cancel = clock.after(ms, resolve)))
+  return abortable(signal, elapsed).finally(() => cancel())
 }
 
 /** Settles like `promise`, or rejects with `error` after `ms`. */
 export function within<T>(clock: Clock, ms: number, promise: Promise<T>, error: UnavailableError): Promise<T> {
   return new Promise((resolve, reject) => {
-    promise.then(resolve, reject).finally(clock.after(ms, () => reject(error)))
+    const cancelTimeout = clock.after(ms, () => reject(error))
+    promise.then(resolve, reject).finally(cancelTimeout)
   })
 }
 
@@ -34,15 +36,21 @@ type Listener = (reason: unknown) => void
 const listenersOf = new WeakMap<AbortSignal, Set<Listener>>()
 
 /**
- * Calls `listener` when a signal aborts. Returns a function that removes it. The signal itself gets one listener for
- * all: in Node.js, adding one takes longer the more there are.
+ * Calls `listener` when a signal aborts. Returns a function that removes it. All listeners of a signal share one event
+ * listener, because `addEventListener` takes linear time in Node.js.
  */
 export function onAbort(signal: AbortSignal | undefined, listener: Listener): () => void {
   if (!signal) return () => {}
+
   const listeners = listenersOf.get(signal) ?? new Set()
-  listenersOf.set(signal, listeners.add(listener))
+  listeners.add(listener)
+  listenersOf.set(signal, listeners)
   signal.addEventListener('abort', callListeners)
-  return () => listeners.delete(listener) && !listeners.size && signal.removeEventListener('abort', callListeners)
+
+  return () => {
+    const wasListening = listeners.delete(listener)
+    if (wasListening && listeners.size === 0) signal.removeEventListener('abort', callListeners)
+  }
 }
 
 /** In Cloudflare Workers with an older compatibility date, a listener's `this` is not the signal. */

@@ -48,16 +48,16 @@ export interface StateStore {
   newest?: Place | undefined
   /** How many of the client's publish requests have been acknowledged. */
   publishes: number
-  /** From the latest response to a stream request. */
+  /** The reading of the cluster's clock from the latest response to a stream request. */
   sample?: TimeSample
-  /** Call this before the application gets the message, since its handler may subscribe. */
+  /** Updates `newest`. Call this before the application gets the message, since its handler may subscribe. */
   received(message: Place): void
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
-  /** A request or the stream has failed for `ms` because of `error`. If nobody listens, logs one warning. */
+  /** Records that something has been failing for `ms`. Without state listeners, a lasting failure logs one warning. */
   failed(ms: number, error: ReplError): void
-  /** Logs a warning, once in the client's life. */
+  /** Logs a warning, unless this client has already logged the same text. */
   warn(text: string): void
 }
 
@@ -77,16 +77,21 @@ export function createStateStore(clock: Clock): StateStore {
     retries: 0,
     set(next) {
       const current = states.state
-      if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
+      const isUnchanged = next === current || (next.kind === 'idle' && current.kind === 'idle')
+      if (isUnchanged || current.kind === 'closed') return
+
       if ('error' in current) states.retries++
       states.state = next
       if ('url' in next) states.denial = undefined
       else if (next.kind === 'denied' && next.isRetrying) states.denial = next.error
       for (const listener of listeners) runCallback(() => listener(next))
+
       if (next.kind === 'offline') {
         offlineAt ??= clock.now()
         states.failed(clock.now() + next.retryMs - offlineAt, next.error)
-      } else if (next.kind !== 'connecting') offlineAt = undefined
+      } else if (next.kind !== 'connecting') {
+        offlineAt = undefined
+      }
     },
     received({id, createdAt}) {
       if (typeof id === 'string' && isNewer({id, createdAt}, states.newest)) states.newest = {id, createdAt}

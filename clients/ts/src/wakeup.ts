@@ -4,15 +4,16 @@
  */
 const CHANGES = ['online', 'pageshow', 'visibilitychange'] as const
 
-/** Listens for these events. With `networkChanged`, open connections may be dead. Returns a function to stop. */
+/** Calls `onChange` when the page wakes. With `networkChanged`, connections may be dead. Returns a function to stop. */
 export function onWakeup(onChange: (networkChanged: boolean) => void): () => void {
-  // Missing on servers.
+  // Server runtimes may lack these functions.
   const {addEventListener, removeEventListener} = globalThis as Partial<typeof globalThis>
   const listener = ({type, persisted}: Event & {persisted?: boolean}): void => {
     // Ignore pages that are being loaded or hidden.
     const isResumed = type === 'pageshow' ? persisted : type === 'online' || document.visibilityState === 'visible'
     if (isResumed) onChange(type !== 'visibilitychange')
   }
+
   for (const change of CHANGES) addEventListener?.(change, listener)
   return () => {
     for (const change of CHANGES) removeEventListener?.(change, listener)
