@@ -10,7 +10,7 @@ export interface TokenRequest {
   readonly publish: string[]
 }
 
-/** A page that publishes to a few topics in turn would otherwise need a new token for each message. */
+/** How many recent publish topics a token keeps. Otherwise, alternating topics would need a token for each message. */
 const RECENT_TOPICS_MAX = 10
 
 /**
@@ -21,11 +21,13 @@ export type Need = Partial<Record<'topics' | 'presence' | 'publish', readonly st
 
 /** The topics that a client's next token should allow. */
 export interface Needs {
-  /** Those of the open subscriptions and pending requests. */
+  /** The needs of the open subscriptions and pending requests. */
   readonly open: Set<Need>
-  /** The topics that the latest token was asked to allow reading. */
+  /** The `subscribe` topics of the latest token request. */
   asked: readonly string[]
-  /** Whether the last stream with other topics was rejected, so that the next will probably need a new token too. */
+  /**
+   * Whether the last stream with a new topic was rejected, so that the next new topic will probably need a token too.
+   */
   expectsRejection?: boolean
   /** Records a successful request. */
   succeeded(need: Need): void
@@ -60,7 +62,9 @@ export function readTopicsOf({topics = [], presence = []}: Need): string[] {
   return [...topics, ...presence]
 }
 
-/** @internal Requests that manage a topic need a permission that the client never asks for. */
+/**
+ * @internal The topics that a request reads or publishes to. The client never asks for the permission to manage one.
+ */
 export function needOf({method = 'GET', path, topics = []}: Request): Need {
   const encoded = /^\/topics\/([^/?]+)/.exec(path)?.[1]
   const names = encoded ? [decodeURIComponent(encoded)] : topics

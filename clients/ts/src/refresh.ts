@@ -20,17 +20,20 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   if (!parts) throw new TypeError('refreshToken needs a client of createClient or createSharedClient')
   const [{tokens, renewals, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
+
   tokens.refreshes++
   tokens.session = {}
   tokens.presumedUser = undefined
   tokens.retryAt = 0
-  // That new tokens were useless says nothing about the new permissions, or about the next user.
+  // The limits on useless tokens start again, since the permissions or the user have changed.
   renewals.clear()
   tokens.discard('expiring')
-  // No new token will tell whether the user is the same.
+
+  // Assume another user if there will be no tokens to compare: the client is idle, or knows no `sub` claim.
   if (isIdle || !tokens.user) tokens.notify('user')
   tokens.notify('refresh')
   if (isIdle) return
+
   const release = tokens.hold()
   try {
     await abortable(closing.signal, tokens.get())

@@ -13,8 +13,9 @@ import {forbiddenName, isAboutToken} from './policy.js'
 import {sleep} from './signal.js'
 
 /**
- * A new token that hasn't helped its request. It counts from its fetch on, since the request may be aborted or replaced
- * before it is rejected again. Its `group` is the request's method, `stream` or `invalid-token`.
+ * A token that was fetched after a rejection, and whose request has not succeeded yet. It counts as useless from the
+ * start, since the request may be aborted before it is rejected again. `group` is the request's method, `stream` or
+ * `invalid-token`.
  */
 export interface UselessRenewal {
   readonly group: string
@@ -25,7 +26,7 @@ export interface UselessRenewal {
 export interface RenewalOptions {
   /** The request's method. Streams have none. */
   readonly method?: string
-  /** Names what is asked for. If a new token doesn't help, operations with this key fetch none for a while. */
+  /** Identifies the requested resource. If new tokens don't help, operations with this key fetch none for a while. */
   key?(): string
   /** Whether the token has just been fetched because of a refusal, so that another would bring no more rights. */
   readonly isRenewed?: boolean
@@ -33,22 +34,25 @@ export interface RenewalOptions {
 }
 
 /**
- * The new tokens that one operation fetches after rejections. Each costs the application a request and reopens the
- * client's streams, so renewals pause when they don't help. That spares most other requests, since they may need a
- * right that the user has just been given.
+ * Decides whether one operation may fetch a new token after a rejection. Each fetch costs the application a request and
+ * reopens the client's streams, so fetches pause when they don't help. The limits apply per request and per kind of
+ * request, because other requests may need a permission that the user has just been given.
  */
 export interface Renewal {
   /** Records a failed attempt with this token. Returns whether the operation may try another. */
   canRenew(error: UnavailableError, token: string | undefined): boolean
   /** Drops a rejected token, so that the next attempt has a new one. */
   replace(token: string | undefined): Promise<void>
-  /** Fetches a token for a gateway. The old one stays until then, and if that fails: the broker hasn't refused it. */
+  /**
+   * Fetches a token after a gateway's rejection. The old one stays in use meanwhile, since the broker hasn't refused
+   * it.
+   */
   renew(): Promise<unknown>
-  /** Even the new token has expired. Returns how long to wait before asking for another, or `undefined` to give up. */
+  /** Called when a new token has expired too. Returns the wait before the next fetch, or `undefined` to give up. */
   expiryWaitMs(): number | undefined
-  /** The next rejection counts as the first. */
+  /** Resets the operation's state, so that its next rejection is treated like its first. */
   reset(): void
-  /** The operation has succeeded, so its new tokens were of use. */
+  /** Records that the operation has succeeded, so that its tokens no longer count as useless. */
   succeeded(): void
 }
 
@@ -59,18 +63,18 @@ export function createRenewal(
   const {generation} = tokens
   /** Whether a fetch for the last failure would exceed a limit. */
   let isLimited = false
-  /** Whether the operation can't continue without such a fetch. */
+  /** Whether a limit is reached and the rejected token is still the current one, so that only a fetch could help. */
   let isPaused = false
   /** How many more tokens are tried if each is invalid. The last one is fetched for this operation. */
   let tokensLeft = INVALID_TOKENS_MAX
-  /** What a fetch for the last failure counts as. */
+  /** The record that counts against the limits if a token is fetched for the last failure. */
   let next: UselessRenewal
   const counted: UselessRenewal[] = []
   /** How often the operation has waited for a token that hasn't expired, and when it gives up. */
   let expiryWaits = 0
   let graceEndsAt = 0
 
-  const count = (): void => {
+  const countAsUseless = (): void => {
     counted.push(next)
     renewals.add(next)
   }
@@ -83,7 +87,7 @@ export function createRenewal(
       const code = problem?.['code']
       const isInvalid = code === 'invalid-token'
       const group = isInvalid ? 'invalid-token' : method
-      // Tokens that were fetched for a gateway don't use up those that the broker may demand for the same request.
+      // The key includes the error code, so that a gateway's rejections and the broker's have separate limits.
       const key = isInvalid ? group : keyOf && `${keyOf()} ${code}`
       next = {group, key, endsAt: clock.now() + RENEWAL_WINDOW_MS}
 
@@ -96,26 +100,35 @@ export function createRenewal(
       isPaused = tokens.has(token) && isLimited
 
       if (isInvalid) {
-        // A successor that the client already has may be revoked too, or so old that it expires in transit.
+        // A newer token that the client already has may be invalid too. Only a token fetched now is the last attempt.
         tokensLeft--
         if (tokensLeft > 0 && tokens.has(token)) tokensLeft = 1
         return tokensLeft > 0 && !isPaused
       }
-      // A subscription would end for good. And with `tokenFor`, the first rejection of each topic is expected.
-      const mustWait = problem && ((method === 'stream' && forbiddenName(problem)) || (needs && !isRepeated))
+
+      // Two cases wait for a token despite the limits: a forbidden subscription, which would end permanently, and a
+      // request with `tokenFor`, where the first rejection of each topic is expected.
+      const isForbiddenStream = problem && method === 'stream' && forbiddenName(problem)
+      const isExpected = problem && needs && !isRepeated
+      const mustWait = isForbiddenStream || isExpected
       return !isRenewed && (!isPaused || !!mustWait)
     },
     async replace(token) {
       if (isPaused) await sleep(clock, RENEWAL_THROTTLE_MS, signal)
-      if (tokens.has(token)) count()
-      // If this fetch fails, the current token is still worth the last attempt.
-      else if (tokensLeft === 1 && !isLimited) await renewal.renew().catch(() => {})
+
+      if (tokens.has(token)) {
+        countAsUseless()
+      } else if (tokensLeft === 1 && !isLimited) {
+        // The last attempt gets a fresh token. If this fetch fails, it uses the current one.
+        await renewal.renew().catch(() => {})
+      }
+
       tokens.invalidate(token)
       // A scheduled renewal may have replaced the token with one that was requested before this operation.
       isRenewed = tokens.currentGeneration > generation
     },
     renew() {
-      count()
+      countAsUseless()
       return tokens.renew()
     },
     expiryWaitMs() {

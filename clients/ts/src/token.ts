@@ -26,24 +26,27 @@ export interface Session {
 /** What a fetch is rejected with when the last holder releases the token. */
 export const FETCH_CANCELLED = new Error('the client is idle')
 
-/** One line of ASCII that begins like neither HTML nor JSON. For `--auth-url`, a token need not be a JWT. */
+/** Matches any plausible token: one line of ASCII that begins like neither HTML nor JSON. It need not be a JWT. */
 const TOKEN = /^(?![<{["])[ -~]*$/
 
-/** Its header begins with `{"` and a letter, which is `eyJ` in Base64. */
+/** Matches a JWT. Its header begins with `{"` and a letter, which is `eyJ` in Base64. */
 const JWT = /^eyJ\S+\.\S+\.\S*$/
 
 /**
- * The token of a client. Concurrent requests share one fetch. While the token is held, it is renewed before it expires;
- * then it is forgotten, since the next request may be another user's.
+ * The token of a client. Concurrent requests share one fetch. Subscriptions and requests *hold* the token, which is
+ * then renewed before it expires. Without holders it is forgotten, since the next request may be another user's.
  */
 export interface TokenProvider {
   /** Whether tokens come from a function, so that one can be replaced. */
   readonly isFetched: boolean
-  /** Whether asking again later may bring another token. A hub also fetches the fixed token of a tab. */
+  /** Whether a later fetch may return another token. It can't if a hub fetches from a tab whose token is fixed. */
   mayChange: boolean
   /** The user of the latest token, as {@link userOf} names them; `undefined` before the first. */
   user: string | undefined
-  /** The same, unless the client was idle or `refreshToken` was called since. A call that gets no token is this user's. */
+  /**
+   * The user to whom a call is attributed if its token fetch fails. It equals `user`, but is cleared when the client
+   * becomes idle or `refreshToken` is called.
+   */
   presumedUser?: string | undefined
   session: Session
   /** After a failed fetch, `get` repeats its error until this time. Set it to 0 if a fetch may succeed now. */
@@ -52,24 +55,25 @@ export interface TokenProvider {
   userChanges: number
   /** How often `refreshToken` was called. */
   refreshes: number
-  /** The number of the `refreshToken` call that has found the current user, or of the next call if none has. */
+  /** The value of `refreshes` from which on calls belong to the current user. */
   userSince: number
-  /** Increases with `discard` and `prefetch`. A token of a later generation than now is therefore requested after now. */
+  /** Increases with `discard` and `prefetch`. A token of a later generation was requested after this value was read. */
   generation: number
   /** The generation of the token that `get` returns. It lags behind during a prefetch. */
   currentGeneration: number
-  /** How many hold the token. */
+  /** The number of calls of `hold` that have not been released. */
   holders: number
   /**
-   * Holds the token until the returned function is called, once. A client's subscriptions hold it together, with
-   * `isFresh`: they neither inherit the token of earlier requests, nor leave theirs to later ones.
+   * Holds the token until the returned function is called, which must happen only once. With `isFresh`, the token is
+   * also forgotten at both moments. A client's subscriptions hold it together in that way, since the first and the last
+   * one often mark a sign-in and a sign-out.
    */
   hold(isFresh?: boolean): () => void
   /** Records a new call of the application, as `hold` does. The first calls of a burst skip the backoff. */
   recordCall(): void
-  /** The current token; `undefined` if the client uses none. Only for holders. */
+  /** Returns the token, fetching it if necessary, or `undefined` if the client uses none. The caller must hold it. */
   get(): Promise<string | undefined>
-  /** Fetches the next token. The current one stays until then, and if that fails. */
+  /** Fetches the next token. The current one stays in use during the fetch, and if the fetch fails. */
   renew(): Promise<string | undefined>
   /** Like `renew`, but replaces a fetch in progress. If the current token is refused meanwhile, this is its successor. */
   prefetch(reason: TokenReason): Promise<string | undefined>
@@ -103,48 +107,62 @@ export function createTokenProvider(
   let isClosed = false
   /** How often `refreshToken` had been called when the last token arrived. */
   let refreshesAtToken = 0
-  /** Increases when the answers to earlier fetches become outdated. */
+  /** Increases when the fetches in progress become outdated, so that their results are ignored. */
   let round = 0
-  /** Until then, the token is not forgotten. Only a backend's is kept: it acts for no single user. */
+  /** Until this time, the token is kept even without holders. That applies only to a backend's `service` token. */
   let keepUntil = 0
+
   /** How many fetches in a row have left the client without a token, and the error of the last. */
   let failures = 0
   let lastError: unknown
   /** How many calls of the current burst have skipped the backoff, and when the burst ends. */
   let skips = 0
   let burstEndsAt = 0
+
   /** The token that is being fetched. */
   let pending: Promise<string> | undefined
   let resolve: (token: string) => void
   let reject: (error: unknown) => void
-  /** Cancels the only timer: the limit of a fetch, or else the renewal. */
-  let cancel = (): void => {}
+  /** Cancels the current timer: the timeout of a fetch, or the next scheduled renewal. */
+  let cancelTimer = (): void => {}
 
   const renew = async (why?: TokenReason): Promise<string | undefined> => {
     if (!isFetched) return token
     if (pending) return pending
-    const fetched = (pending = new Promise((...settle) => ([resolve, reject] = settle)))
+
+    // A `token` function that throws synchronously clears `pending` before `fetchToken` returns.
+    const fetched = new Promise<string>((...settle) => ([resolve, reject] = settle))
+    pending = fetched
     void fetchToken(why)
     return fetched
   }
 
-  /** An answer that comes after the limit still counts, unless another came first. */
+  /**
+   * What a fetched token must look like. A broker without authentication accepts any placeholder, so text such as a
+   * proxy's "Bad Gateway" can be ruled out only after a JWT or a rejection.
+   */
+  const expectedForm = (why: TokenReason): RegExp => {
+    if (hasSeenJwt) return JWT
+    return why === 'refused' ? /^\S+$/ : TOKEN
+  }
+
+  /** Calls the application's function. A token that arrives after the timeout is still used, unless another came first. */
   const fetchToken = async (why = reason): Promise<void> => {
     // By the time that a closed client repeats a fetch, the next user may have signed in.
     if (isClosed && failures > 0) tokens.session = {}
 
     const {session} = tokens
-    const asked = round
-    cancel()
-    cancel = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
+    const roundAtStart = round
+    cancelTimer()
+    cancelTimer = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
+
     try {
-      // A proxy's "Bad Gateway" looks like the placeholder of a program whose broker asks for no tokens.
-      const form = hasSeenJwt ? JWT : why === 'refused' ? /^\S+$/ : TOKEN
+      const form = expectedForm(why)
       const next = checkToken(await (source as Exclude<TokenSource, string>)(why), form)
       session.user = userOf(next)
-      if (asked === round) tokens.set(next ?? '')
+      if (roundAtStart === round) tokens.set(next ?? '')
     } catch (error) {
-      if (asked === round) fail(error)
+      if (roundAtStart === round) fail(error)
     }
   }
 
@@ -155,14 +173,15 @@ export function createTokenProvider(
     scheduleRenewal()
   }
 
-  /** Ends the fetch, and schedules the next. After a failure, that is within the remaining time. */
+  /** Ends the current fetch, and schedules the next within the token's remaining lifetime. */
   const scheduleRenewal = (): void => {
     pending = undefined
-    cancel()
+    cancelTimer()
+
     const waitMs = renewAfterMs()
-    // An expired token is left to the broker to judge: this machine's clock may be wrong.
+    // A token that seems expired is used until the broker rejects it, since this machine's clock may be wrong.
     if (!isFetched || !tokens.holders || !(waitMs > 0)) return
-    cancel = clock.after(Math.max(waitMs, RENEW_MS_MIN), () => void renew().catch(() => {}))
+    cancelTimer = clock.after(Math.max(waitMs, RENEW_MS_MIN), () => void renew().catch(() => {}))
   }
 
   const renewAfterMs = (): number => (Number(claimsOf(token).exp) * 1_000 - clock.date()) * RENEW_AFTER
@@ -194,7 +213,9 @@ export function createTokenProvider(
     holders: 0,
     hold(isFresh) {
       tokens.recordCall()
-      if (!tokens.holders++ || isFresh) forget()
+      tokens.holders++
+      if (tokens.holders === 1 || isFresh) forget()
+
       return () => {
         tokens.holders--
         if (!tokens.holders && pending) {
@@ -235,14 +256,17 @@ export function createTokenProvider(
       tokens.currentGeneration = tokens.generation
       hasSeenJwt ||= JWT.test(next)
       reason = 'expiring'
+
       failures = 0
       skips = 0
       tokens.retryAt = 0
+
       tokens.user = userOf(next)
       tokens.presumedUser = tokens.user
       keepUntil = claimsOf(next).repl?.service ? clock.date() + renewAfterMs() : 0
       if (pending) resolve(next)
       scheduleRenewal()
+
       if (user !== undefined && user !== tokens.user) tokens.notify('user')
       else if (next !== before) tokens.notify('token')
       refreshesAtToken = tokens.refreshes
@@ -252,7 +276,7 @@ export function createTokenProvider(
       round++
       tokens.generation++
       dropToken(why)
-      cancel()
+      cancelTimer()
       if (pending) void fetchToken()
     },
     invalidate(refused) {
@@ -293,7 +317,7 @@ export function watchUser(tokens: TokenProvider): () => boolean {
     const areBothKnown = session.user !== undefined && tokens.session.user !== undefined
     if (areBothKnown && session.user !== tokens.session.user) return true
 
-    // What follows `refreshToken` belongs to the user that it finds, although their token arrives later.
+    // A call made after `refreshToken` belongs to the new user, even though their token arrives only later.
     return tokens.userChanges > userChanges && tokens.userSince > refreshes && tokens.refreshes > refreshes
   }
 }
@@ -307,7 +331,7 @@ export function userOf(token: string | undefined): string {
 function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: unknown}} {
   try {
     const json = atob((token.split('.')[1] as string).replace(/-/g, '+').replace(/_/g, '/'))
-    // As a number, an id of 64 bits would be rounded to that of another user.
+    // A long numeric `sub` is parsed as a string. As a number, it could be rounded to another user's id.
     return Object(JSON.parse(json.replace(/("sub":\s*)(\d{16,})/, '$1"$2"')))
   } catch {
     return {}
@@ -315,7 +339,7 @@ function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: 
 }
 
 /**
- * A route may answer with an error page, and plain JavaScript may pass a promise or a response. The broker would refuse
+ * Trims a token, and throws if it can't be one, such as an error page or an unread `Response`. The broker would reject
  * those as if the user were at fault. The error doesn't quote the text, which may contain a token.
  */
 function checkToken(text: string | undefined, form = TOKEN): string | undefined {
