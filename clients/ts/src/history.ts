@@ -1,7 +1,7 @@
 import type {Client, MessageOf} from './client.js'
 import type {Cursor} from './cursor.js'
 import {RefusedError, ReplError} from './error.js'
-import {internals} from './internals.js'
+import {contextOf} from './internals.js'
 import type {Message} from './message.js'
 import {createJoiner, partOf} from './parts.js'
 import {topicPath} from './publish.js'
@@ -54,30 +54,38 @@ export async function* history<Topics extends TopicMap, Name extends TopicOf<Top
       return error as ReplError
     }
   }
-  /** Newest first. Read in reverse, they wait from the last part of a piece to its first. */
+
+  /**
+   * Messages that have not been yielded yet, newest first. When reading in reverse, the parts of a large value collect
+   * here until its first part arrives.
+   */
   const waiting: Message[] = []
   function* release(): Generator<MessageOf<Topics, Name>> {
-    for (const whole of waiting.splice(0).reverse().map(tryJoin).reverse()) {
+    const oldestFirst = waiting.splice(0).reverse()
+    for (const whole of oldestFirst.map(tryJoin).reverse()) {
       if (whole instanceof ReplError) onError(whole)
       else if (whole) yield whole as MessageOf<Topics, Name>
     }
   }
-  for await (const message of stored(client, topic, options)) {
+
+  for await (const message of readPages(client, topic, options)) {
     const [number = 0, count] = partOf(message)
-    const waits = options.reverse && number !== 1 && (waiting.length > 0 || number === count)
+    const needsEarlierParts = options.reverse && number !== 1 && (waiting.length > 0 || number === count)
     waiting.push(message)
-    if (!waits) yield* release()
+    if (!needsEarlierParts) yield* release()
   }
   yield* release()
 }
 
-async function* stored(
+/** Yields the messages as they are stored, without joining parts. Pages shrink after a failure, and grow again. */
+async function* readPages(
   client: Pick<Client, 'request' | 'onState'>,
   topic: string,
   {after, before, reverse = false, pageSize = 100, ...options}: HistoryOptions,
 ): AsyncGenerator<Message> {
   const range: Record<string, string> = {...(after && {after}), ...(before && {before})}
   let limit = pageSize
+
   const readPage = async (compress: boolean | undefined): Promise<unknown> => {
     const withLimit = (): {path: string} => {
       const query = {...range, limit: `${limit}`, reverse: `${reverse}`, ...(compress && {compress: 'gzip'})}
@@ -90,16 +98,18 @@ async function* stored(
     try {
       return (await client.request({...withLimit(), expects: 'messages', shrink, ...options})).body
     } catch (error) {
-      // Older nodes refuse the parameter.
+      // Older nodes reject the `compress` parameter.
       if (compress && error instanceof RefusedError && error.problem['parameter'] === 'compress') return readPage(false)
       throw error
     }
   }
+
   for (;;) {
-    const page = await readPage(internals.get(client.onState)?.[0].compress)
+    const page = await readPage(contextOf(client)?.compress)
     const {messages, next} = page as {messages: Message[]; next?: Cursor}
     yield* messages
     if (!next) return
+
     range[reverse ? 'before' : 'after'] = next
     limit = Math.min(limit * 2, pageSize)
   }

@@ -19,24 +19,27 @@ export interface Request {
   readonly signal?: AbortSignal | undefined
   /** The retry timeout, in milliseconds. Default 30,000: longer than a cluster needs to elect a leader. */
   readonly patienceMs?: number | undefined
-  /** @internal A member that the broker's response has, or `''` if its status is 204. Any other is not the broker's. */
+  /**
+   * @internal A property that the broker's response body must have, or `''` if the status must be 204. Any other
+   * response is taken to come from a proxy.
+   */
   readonly expects?: string
-  /** @internal The topics that its body publishes to. */
+  /** @internal The topics to which the request's body publishes. */
   readonly topics?: readonly string[]
   /** @internal Called after a failure that the size may have caused. Returns what changes for the next attempts. */
   readonly shrink?: (origin: Origin) => Partial<Request>
   /**
-   * @internal Set if the body's lines come from separate calls. It is called before the request fails because of its
-   * content, with an origin if it may have taken effect. The caller then splits it, or gives up its only line.
+   * @internal Set if the body's messages come from separate calls. It is called just before the request fails because
+   * of its content, so that the caller can split the batch. `origin` is set if the request may have taken effect.
    */
   readonly onContentRejected?: (origin: Origin | undefined) => void
-  /** @internal Set if this is the rest of a request that has shrunk, or a part of one that was split. */
+  /** @internal Set if the content was sent before, as part of a larger request that was then shrunk or split. */
   readonly origin?: Origin | undefined
   /** @internal Whether the user has changed since the content was queued. It is checked before each attempt. */
   readonly isOfPreviousUser?: () => boolean
 }
 
-/** @internal For how long, and in whose name, a request may have taken effect. */
+/** @internal An earlier attempt that may have taken effect: how long ago it was sent, and as which user. */
 export type Origin = readonly [sentMs: () => number, sender: string | undefined]
 
 /** A node's response. */
@@ -47,8 +50,8 @@ export interface ApiResponse {
 }
 
 /**
- * Sends a request to one node, once. It times out when nothing has arrived for the client's timeout. `fetch` doesn't tell
- * how an upload gets on, so the first byte may take `uploadMs` longer.
+ * Sends a request to one node, once. It times out when nothing has arrived for the client's timeout. `fetch` doesn't
+ * report the progress of an upload, so the first byte of the response may take `uploadMs` longer.
  */
 export async function send(
   context: Context,
@@ -61,10 +64,12 @@ export async function send(
   const {fetch, clock, timeoutMs, states} = context
   const {path, headers, body = '', signal, expects} = request
   throwIfAborted(signal)
+
   const abort = new AbortController()
   const stop = (): void => abort.abort()
-  let cancel = clock.after(timeoutMs + uploadMs, stop)
+  let cancelTimeout = clock.after(timeoutMs + uploadMs, stop)
   const stopListening = onAbort(signal, stop)
+
   const exchange = async (): Promise<ApiResponse> => {
     const response = await fetch(url + path, {
       ...request,
@@ -75,23 +80,24 @@ export async function send(
     })
     const {ok, status} = response
     if (!ok) throw await responseError(context, url, response, path + body)
+
     const text = await readBody(response, RESPONSE_BYTES_MAX, () => {
       throwIfAborted(abort.signal)
-      cancel()
-      cancel = clock.after(timeoutMs, stop)
+      cancelTimeout()
+      cancelTimeout = clock.after(timeoutMs, stop)
       onChunk?.()
     })
     const json = parseJson(text)
-    // A batch has the acknowledgement of each line. Some gateways put an empty `messages` into every response.
-    const evidence = (expects === 'seq' && Object(json).messages?.[0]) || json
-    if (expects ? !(expects in Object(evidence)) : expects === '' ? status !== 204 : text !== '' && json === undefined)
-      throw foreign(url, status)
+    if (!isExpected(expects, status, text, json)) throw foreign(url, status)
+
     if (expects) states.hasMetBroker = true
     if (expects === 'seq') states.publishes++
-    if (expects === 'seq' || expects === 'messages')
+    if (expects === 'seq' || expects === 'messages') {
       for (const message of [json, Object(json).messages].flat()) states.received(Object(message))
+    }
     return {status, body: json}
   }
+
   try {
     // A custom `fetch` may ignore the signal.
     return await abortable(abort.signal, exchange())
@@ -100,12 +106,22 @@ export async function send(
     if (error instanceof ReplError) throw error
     throw abort.signal.aborted ? unavailable('timeout', url, 'no response') : unavailable('unreachable', url, error)
   } finally {
-    cancel()
+    cancelTimeout()
     stopListening()
   }
 }
 
-/** The error for a request or stream that `url` did not respond to. Node.js says why only in the cause. */
+/** Whether a successful response looks like the broker's. See {@link Request.expects}. */
+function isExpected(expects: string | undefined, status: number, text: string | undefined, json: unknown): boolean {
+  if (expects === '') return status === 204
+  if (!expects) return text === '' || json !== undefined
+
+  // A batch has its acknowledgements in `messages`. Some gateways put an empty `messages` into every response.
+  const evidence = (expects === 'seq' && Object(json).messages?.[0]) || json
+  return expects in Object(evidence)
+}
+
+/** The error for a request or stream that `url` did not respond to. In Node.js, the reason is in the error's `cause`. */
 export function unavailable(code: UnavailableCode, url: string, error: unknown): UnavailableError {
   const reason = (error as {cause?: {code?: string}} | undefined)?.cause?.code ?? error
   return new UnavailableError(code, `${url}: ${reason}`, error)
@@ -115,7 +131,7 @@ export function authorization(token: string | undefined): Record<string, string>
   return token ? {Authorization: `Bearer ${token}`} : {}
 }
 
-/** The error for a response that is not a success, to a request with this path and body. `decide` says if it is final. */
+/** Turns an error response into an error, which the retry policy then judges. `sent` is the request's path and body. */
 export async function responseError(
   {clock, states}: Context,
   url: string,
@@ -125,16 +141,19 @@ export async function responseError(
   const {status} = response
   const body = Object(parseJson(await readBody(response, ERROR_BYTES_MAX))) as Record<string, unknown>
   const {type, code} = body
+
   const isBusy = isTemporary(status)
   const hasKnownCode =
     (isBusy && QUOTA_CODES.test(`${code}`)) || (status >= 400 && status < 500 && CLIENT_ERROR_CODES.test(`${code}`))
   const isBroker = type ? `${type}`.startsWith('urn:repl:problem:') : hasKnownCode
   states.hasMetBroker ||= isBroker
   const detail = isBroker ? `${body['detail'] ?? status}` : foreignDetail(url, status)
-  // Seconds, or a date.
+
+  // `Retry-After` is a number of seconds, or a date.
   const value = response.headers.get('Retry-After') ?? ''
   const askedMs = Number(value) * 1_000 || Math.max(0, Date.parse(value) - clock.date()) || 0
   const retryMs = isBroker ? askedMs : Math.min(askedMs, FOREIGN_RETRY_MS_MAX)
+
   const error = new UnavailableError(isBusy ? 'busy' : 'not-a-broker', detail, undefined, retryMs, status)
   const problem = isBroker ? body : {code, detail}
   error.response = {isBroker, problem, isLarge: sent.length > SMALL_REQUEST_CHARS_MAX}
@@ -146,7 +165,7 @@ export function foreign(url: string, status: number): UnavailableError {
   return new UnavailableError('not-a-broker', foreignDetail(url, status), undefined, 0, status)
 }
 
-/** It doesn't quote the body: an error page may repeat the request, with its token. */
+/** Describes a proxy's response. The body is left out, because an error page may repeat the request's token. */
 function foreignDetail(url: string, status: number): string {
   return `${url}: status ${status}, not from a broker`
 }
@@ -156,14 +175,23 @@ async function readBody(response: Response, bytesMax: number, onChunk?: () => vo
   // React Native's `fetch` has no streams, and those of node-fetch have no reader.
   const reader = response.body?.getReader?.()
   if (!reader) return response.text()
+
   const decoder = new TextDecoder()
-  for (let text = ''; ; onChunk?.()) {
+  let text = ''
+  for (;;) {
     const {done, value} = await reader.read()
     if (done) return text
+
     const isFirst = !text
     text += decoder.decode(value, {stream: true})
     bytesMax -= value.length
-    if (bytesMax < 0 || (isFirst && /^\s*[^\s{[]/.test(text))) return void reader.cancel().catch(() => {})
+
+    const isNotJson = isFirst && /^\s*[^\s{[]/.test(text)
+    if (bytesMax < 0 || isNotJson) {
+      reader.cancel().catch(() => {})
+      return undefined
+    }
+    onChunk?.()
   }
 }
 

@@ -13,7 +13,7 @@ export interface Node {
   readonly url: string
   /** Consecutive failures. */
   failures: number
-  /** Until this time, other nodes are preferred, and it is not checked. */
+  /** The end of the node's backoff. Until then, other nodes are preferred, and its health is not checked. */
   notBefore: number
   /** Whether a check of its health is in progress. */
   isChecking?: boolean
@@ -28,10 +28,10 @@ export type TriedNodes = ReadonlyMap<string, number>
 
 /** The operation for which a node is chosen. */
 export interface Choice {
-  /** Bounds the wait for the application's function. */
+  /** Applies a timeout to the application's `url` function. */
   limit?(lookup: Promise<void>): Promise<void>
   readonly tried?: TriedNodes
-  /** Whether it is a request, and not a stream. */
+  /** Whether the operation is a request rather than a stream. */
   readonly isRequest?: boolean
 }
 
@@ -47,7 +47,7 @@ export interface Choice {
 export interface Nodes {
   /** The node to try next. */
   choose(preferred?: readonly string[], choice?: Choice): Promise<Node>
-  /** How long an operation has to wait until some node takes it again. */
+  /** How long an operation has to wait until it may try any node again. */
   waitMs(tried: TriedNodes): number
   /** Records a failure. The node is avoided for at least `avoidMs`, and the list of nodes is out of date. */
   failed(node: Node, avoidMs: number): void
@@ -56,19 +56,20 @@ export interface Nodes {
   checked(node: Node, isBack: boolean): void
   /** Records a success. Returns whether the list of nodes is out of date. */
   succeeded(node: Node): boolean
-  /** The node asks its clients to move elsewhere. */
+  /** Marks a node as down, because it has asked its clients to move elsewhere. */
   avoid(url: string): void
   /** Makes every node available at once, for example after a change of network. */
   retryAll(): void
   /**
-   * Adopts a node's view of the cluster. Addresses of nodes are used only if a known address is among them.
-   * Otherwise the configured ones lead to a proxy, which must not be bypassed.
+   * Adopts a node's list of the cluster's members, but only if it contains an address that the client knows. Otherwise
+   * the configured addresses belong to a proxy, which must not be bypassed.
    */
   learn(cluster: Cluster): void
 }
 
 export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failures: number) => number): Nodes {
   let known: Node[] = []
+  /** The addresses from the `url` option. */
   let seeds: string[] = []
   /** The nodes that were started with `--learner`, and are not configured. They may be far away. */
   let lastResorts: Node[] = []
@@ -99,7 +100,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
   const pickRandom = (nodes: readonly Node[]): Node | undefined => nodes[Math.floor(clock.random() * nodes.length)]
 
   const backOff = (node: Node, avoidMs: number): void => {
-    // A thousand streams that break together are one failure.
+    // Failures during a backoff aren't counted, so that many streams that break together count as one failure.
     if (node.notBefore <= clock.now()) node.failures++
     node.notBefore = clock.now() + Math.max(avoidMs, backoffMs(node.failures - 1))
   }
@@ -112,17 +113,21 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
 
   return {
     async choose(preferred = [], {limit = (lookup: Promise<void>) => lookup, tried, isRequest} = {}) {
-      if (!isResolved) await limit((resolving ??= resolveSeeds())).finally(() => (resolving = undefined))
+      if (!isResolved) {
+        resolving ??= resolveSeeds()
+        await limit(resolving).finally(() => (resolving = undefined))
+      }
       // All nodes are failing: look up their addresses again next time.
       if (typeof source === 'function' && !known.some(isAvailable)) isResolved = false
 
       let nodes = known
-      /** Keeps the nodes that pass a test, unless none does. So earlier tests count for more. */
+      /** Narrows the candidates to those that pass a test, unless none does. Earlier tests therefore take priority. */
       const prefer = (test: (node: Node) => unknown): void => {
         if (nodes.some(test)) nodes = nodes.filter(test)
       }
       const isUntried = ({url}: Node): boolean => !tried?.has(url)
       const seemsToWork = (node: Node): boolean => node.isUp && isUntried(node) && !(isRequest && node.failures)
+
       const shortestWaitMs = waitMs(tried)
       prefer((node) => waitMsAt(node, tried) <= shortestWaitMs)
       if (nodes.some((node) => isRegular(node) && seemsToWork(node))) prefer(isRegular)
@@ -130,14 +135,17 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
         prefer((node) => isConfigured(node) && seemsToWork(node))
         prefer(seemsToWork)
       }
+
       const firstAvailableAt = Math.max(clock.now(), Math.min(...nodes.map(({notBefore}) => notBefore)))
       prefer(({notBefore}) => notBefore <= firstAvailableAt)
       prefer(({url}) => preferred.includes(url))
       prefer(({isUp}) => isUp)
       prefer(isUntried)
+
       const one = pickRandom(nodes) as Node
       const other = pickRandom(nodes.filter((node) => node !== one)) ?? one
-      return (distrust(other) - distrust(one) || other.load - one.load) < 0 ? other : one
+      const difference = failurePenalty(other) - failurePenalty(one) || other.load - one.load
+      return difference < 0 ? other : one
     },
     waitMs,
     failed(node, avoidMs) {
@@ -154,11 +162,14 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
     checked(node, isBack) {
       node.isChecking = false
       if (!isBack) return backOff(node, 0)
+
       node.failures = 0
       if (!node.isUp) staleAt = 0
     },
     succeeded(node) {
-      node.failures = node.notBefore = 0
+      node.failures = 0
+      node.notBefore = 0
+
       const isStale = staleAt <= clock.now()
       if (isStale) staleAt = clock.now() + NODE_LIST_TTL_MS
       return isStale
@@ -173,24 +184,28 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
     learn({nodes}) {
       const members = new Map(nodes.map((node) => [normalizeUrl(node.clientUrl), node]))
       if (!known.some(({url}) => members.has(url))) return
+
       setKnown([...seeds, ...members.keys()])
       lastResorts = known.filter((node) => members.get(node.url)?.learner && !isConfigured(node))
       for (const node of known) {
         const member = members.get(node.url)
         node.load = member ? loadOf(member) : 0
         node.isUp = member?.state === 'up'
-        if (node.isUp && distrust(node)) node.failures = 1
+        if (node.isUp && failurePenalty(node)) node.failures = 1
       }
     },
   }
 }
 
-/** Counts before the load: the last known load of a dead node stays low, and the busiest node is never chosen by load. */
-function distrust({failures}: Node): number {
+/**
+ * A penalty for repeated failures. It takes priority over the load, because a dead node's last known load stays low,
+ * and would always beat that of a busy node that works.
+ */
+function failurePenalty({failures}: Node): number {
   return failures > 1 ? failures : 0
 }
 
-/** The same order that the nodes use: CPU usage in steps of a sixth, then connections per core. */
+/** Ranks a node's load as the broker does: by CPU usage in steps of a sixth, and then by connections per core. */
 function loadOf({cpu = 0, cores, connections}: ClusterNode): number {
   return Math.round(cpu * 6) * 1e6 + connections / (cores || 1)
 }

@@ -7,16 +7,19 @@ export type RequestKind = 'publish' | 'batch' | 'stream' | 'other'
 export interface Situation {
   readonly kind: RequestKind
   readonly isBrowser: boolean
-  /** Whether a browser may have hidden a response, because it had no CORS headers. */
+  /** Whether a browser may have hidden an error response, because it had no CORS headers. */
   readonly isUnreadable: boolean
   readonly hasMetBroker: boolean
   /** Whether the request may fetch a new token now. */
   readonly canRenew: boolean
-  /** For each probe since this attempt, whether it reached the broker. */
+  /**
+   * The results of the probes after this attempt. A probe is a simple request that shows whether the broker is
+   * reachable.
+   */
   readonly probes: readonly boolean[]
   /** How many earlier rejections of this request a probe has confirmed. */
   readonly rejections: number
-  /** The time since the first of those rejections. Without it, only their number counts. */
+  /** The time since the first confirmed rejection. If it is omitted, only the number of rejections counts. */
   readonly rejectedMs?: number
 }
 
@@ -32,11 +35,13 @@ export interface Decision {
 /** Quota errors whose status suggests a retry, although something has to be deleted first. */
 export const QUOTA_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
 
-/** After this many confirmed rejections, a request fails. An unreadable error may be a 502, so it takes more. */
+/**
+ * A request fails after this many confirmed rejections. An error that CORS hides may be a mere 502, so it gets more.
+ */
 const REJECTIONS_MAX = 3
 const UNREADABLE_ERRORS_MAX = 5
 
-/** An unreadable error may also be a rate limit, which lasts for some time however quickly the attempts follow. */
+/** Errors that CORS hides must also persist for this long, because they may come from a temporary rate limit. */
 const UNREADABLE_MS_MIN = 20_000
 
 /** The retry policy of docs/protocol.md, in the order of its table. */
@@ -46,47 +51,61 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   const newToken = canRenew && isAboutToken(error)
   const splitOrFail: Decision = {action: kind === 'batch' ? 'split' : 'fail'}
   const renewOrFail: Decision = {action: newToken ? 'renew' : 'fail'}
-  // A rate limit is about the user, and "retry later" about one stream. Without a token, no address was even tried.
-  const retry: Decision = {action: 'retry', failover: status !== 429 && code !== 'ended' && code !== 'no-way', newToken}
+
+  // The address is not at fault for a user's rate limit, a stream that the node has ended, or a missing token.
+  const failover = status !== 429 && code !== 'ended' && code !== 'no-way'
+  const retry: Decision = {action: 'retry', failover, newToken}
 
   if (response?.isBroker) {
     if (isTemporary(status) && !QUOTA_CODES.test(`${response.problem['code']}`)) return retry
-    return !newToken && (status === 413 || response.problem['line']) ? splitOrFail : renewOrFail
+    const isAboutContent = status === 413 || response.problem['line']
+    return !newToken && isAboutContent ? splitOrFail : renewOrFail
   }
+
   // In Server-Sent Events, 204 means "don't reconnect".
   if (status === 204 && kind === 'stream' && !hasMetBroker) return renewOrFail
   if (!isUnreadable && (status < 400 || isTemporary(status))) return retry
   if ((status === 413 || status === 414) && response?.isLarge) return splitOrFail
   if (status === 401 && !hasMetBroker) return renewOrFail
 
+  // A proxy has rejected the request. A probe shows whether it rejects all requests, or only this one.
   if (!probes.length) return {action: 'probe'}
   if (probes.includes(false)) {
-    // A page that has opened during a deployment has nobody to start it again.
+    // A page may have loaded while the proxy was being deployed. Its stream keeps trying, since nobody would restart
+    // it.
     const isPageWaiting = isBrowser && kind === 'stream' && status !== 403
     return hasMetBroker || isUnreadable || isPageWaiting ? retry : renewOrFail
   }
+
   if (status !== 401) {
     if (kind === 'batch') return splitOrFail
+
     const isLast = isUnreadable
       ? kind === 'publish' && rejections + 1 >= UNREADABLE_ERRORS_MAX && rejectedMs >= UNREADABLE_MS_MIN
       : rejections + 1 >= REJECTIONS_MAX
     // A balancer may alternate between a router that works and one that doesn't, so one probe is not enough.
-    if (isLast) return {action: probes.length < 2 ? 'probe' : isUnreadable ? 'abandon' : 'fail'}
+    if (isLast && probes.length < 2) return {action: 'probe'}
+    if (isLast) return {action: isUnreadable ? 'abandon' : 'fail'}
   }
   return {...retry, failover: false}
 }
 
-/** Request timeout, too early, too many requests, and server errors. */
+/** Whether a status is worth a retry: a request timeout, "too early", "too many requests" or a server error. */
 export function isTemporary(status: number): boolean {
   return status >= 500 || [408, 425, 429].includes(status)
 }
 
-/** Whether another token might be accepted. A topic for which a token has no right at all is "not found". */
+/**
+ * Whether another token might be accepted. The broker reports a topic as not found if the token has no access to it.
+ */
 export function isAboutToken({status, response}: UnavailableError): boolean {
   return status === 401 || status === 403 || response?.problem['code'] === 'topic-not-found'
 }
 
-/** Whether the broker says that the token has expired. No code tells that, and this device's clock may be wrong. */
+/**
+ * Whether the broker says that the token has expired. This reads the message, because expiry has no error code of its
+ * own, and the device's clock may be wrong.
+ */
 export function isExpiry({code, message}: RefusedError): boolean {
   return code === 'invalid-token' && message.includes('has expired')
 }

@@ -11,7 +11,7 @@ import {userOf, watchUser} from './token.js'
 
 /** Lets a request change between its attempts. */
 export interface Attempts {
-  /** What to send now, in this user's name. */
+  /** Returns the content of the next attempt, which is sent as this user. */
   content(user: string): Partial<Request>
   /** Returns how long to wait instead of `ms`. It replaces the retry timeout: to give up, throw or abort. */
   waitMs(ms: number, error: UnavailableError): number
@@ -32,59 +32,81 @@ export function request(
 ): Promise<ApiResponse> {
   const {clock, states, tokens, needs, timeoutMs} = context
   const {signal, method, path} = init
-  const ageMs = origin?.[0] ?? stopwatch(clock)
-  /** How long a rate limit has held it back, before any attempt may have taken effect. */
+
+  const [ageMs, earlierSender] = origin ?? [stopwatch(clock)]
+  /** The time spent waiting for rate limits while no attempt could have taken effect yet. */
   let limitedMs = 0
   /** For how long the response to the first attempt was arriving. On a slow link, that may outlast the retry timeout. */
   let receivingMs = 0
+  /** Whether an earlier attempt may have taken effect. */
   let isInDoubt = !!origin
   const sentMs = (): number => Math.max(0, Math.ceil(ageMs() - limitedMs))
+
   const isPublish = method === 'POST' && /^\/(topics\/|messages)/.test(path)
   /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
-  const nextPath = (): string => (isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs()}` : init.path)
+  const retryPath = (): string => {
+    if (!isPublish) return init.path
+    return `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs()}`
+  }
+
+  /** Returns how long to wait before the next attempt. Throws the error if the retry timeout doesn't allow that. */
   const waitMs = (ms: number, error: UnavailableError): number => {
     if (custom) return custom.waitMs(ms, error)
-    // A publisher's default only keeps retries within the time for which the broker remembers keys.
-    const isPatient = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
-    if (ageMs() + ms - receivingMs - (isPatient ? limitedMs : 0) > retryTimeoutMs) throw error
+
+    // A publisher's default timeout exists only because the broker forgets idempotency keys. A rate-limited attempt
+    // stores no key, so that wait doesn't count.
+    const hasDefaultTimeout = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
+    const exemptMs = receivingMs + (hasDefaultTimeout ? limitedMs : 0)
+    if (ageMs() + ms - exemptMs > retryTimeoutMs) throw error
     return ms
   }
+
   let isRetry = isInDoubt
   let timeouts = 0
   /** The body of the last attempt. */
   let body = ''
   /** The user of the last attempt. */
   let user: string | undefined
-  /** Once the request has had to wait, it is only sent in this user's name. */
-  let sender = origin?.[1]
+  /** The only user as whom the request may be sent. It is set at the first backoff. */
+  let sender = earlierSender
   const hasUserChanged = watchUser(tokens)
+
   const need = needs ? needOf(init) : {}
   needs?.open.add(need)
   const release = tokens.hold()
   const {presumedUser} = tokens
+
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
       user = userOf(token)
-      if (user !== (sender ?? user) || hasUserChanged() || isOfPreviousUser?.()) throw userChanged()
+      const isOtherUser = sender !== undefined && sender !== user
+      if (isOtherUser || hasUserChanged() || isOfPreviousUser?.()) throw userChanged()
+
       const isFirst = !isRetry
       isRetry = true
-      const sent = {...init, ...custom?.content(user), path: isFirst ? path : nextPath()}
+      const sent = {...init, ...custom?.content(user), path: isFirst ? path : retryPath()}
       body = sent.body ?? ''
-      // For what can't shrink, such as one large message.
+      // Each timeout allows more time for the upload, since a single large message can't be split.
       const uploadMs = timeouts * Math.min(body.length / UPLOAD_CHARS_PER_MS, timeoutMs)
+      const onChunk = (): void => {
+        if (isFirst) receivingMs = ageMs()
+      }
+
       try {
-        const response = await send(context, url, token, sent, uploadMs, () => isFirst && (receivingMs = ageMs()))
+        const response = await send(context, url, token, sent, uploadMs, onChunk)
         markHealthy()
         needs?.succeeded(need)
         return response
       } catch (error) {
         const {code, status, response} = error as UnavailableError
         // A proxy or a node may give up on a slow upload first, and a long download is likelier to break.
-        if (code === 'timeout' || status === 408 || (code === 'unreachable' && !method)) {
+        const mayBeTooLarge = code === 'timeout' || status === 408 || (code === 'unreachable' && !method)
+        if (mayBeTooLarge) {
           timeouts++
           Object.assign(init, shrink?.([sentMs, user]))
         }
-        // A browser keeps a gateway's 301 or 410 for good.
+
+        // Retries bypass the cache, because a browser caches a gateway's 301 or 410 permanently.
         if (code === 'not-a-broker' && !response?.isBroker) Object.assign(init, {cache: 'no-store'})
         throw error
       }
@@ -93,19 +115,24 @@ export function request(
       sender ??= user ?? presumedUser
       isInDoubt ||= error.status !== 429
       if (!isInDoubt) limitedMs += Math.min(ms, error.retryMs)
+
       ms = waitMs(ms, error)
       throwIfAborted(signal)
       states.failed(ageMs() + ms, error)
       await sleep(clock, ms, signal)
-      // The machine may have slept as well.
+      // Check the retry timeout again, in case the device was suspended during the wait.
       waitMs(0, error)
     },
-    kind: () => (onContentRejected && body.includes('\n') ? 'batch' : isPublish ? 'publish' : 'other'),
+    kind() {
+      if (onContentRejected && body.includes('\n')) return 'batch'
+      return isPublish ? 'publish' : 'other'
+    },
     method: method ?? 'GET',
     key: () => need.publish?.join() ?? path.replace(/\?.*/, ''),
     onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? [sentMs, user] : undefined),
     signal,
   })
+
   // The application's functions for addresses and tokens may be slow, so abort without waiting for them.
   return abortable(signal, response).finally(() => {
     needs?.open.delete(need)

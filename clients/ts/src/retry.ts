@@ -4,14 +4,14 @@ import {send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
-import {decide, isAboutToken, isExpiry, type Decision, type RequestKind} from './policy.js'
+import {decide, isAboutToken, isExpiry, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
 /** What the probe has found out about the last failure. */
 export interface Diagnosis {
   readonly url: string
-  /** Set if a gateway answers everything with 401 or 403, although the `token` function works. It has the gateway's code. */
+  /** The gateway's rejection, if it answers all requests with 401 or 403 although the `token` function works. */
   readonly denial?: RefusedError | undefined
   /** Whether this request keeps failing while others reach the broker. */
   readonly isRejected?: boolean
@@ -27,7 +27,7 @@ export interface Operation<T> extends RenewalOptions {
   pause(ms: number, error: UnavailableError, diagnosis?: Diagnosis): Promise<void>
   /** Nodes to try first. */
   nextNodes?(): readonly string[]
-  /** What the last attempt has sent. Without it, the operation is a stream. */
+  /** The kind of request that the last attempt has sent. Streams don't have this method. */
   kind?(): RequestKind
   /** Called before giving up, if the content is the cause: a batch is to be split, or its one message is abandoned. */
   onContentRejected?(error: UnavailableError): void
@@ -43,16 +43,19 @@ export interface Operation<T> extends RenewalOptions {
 export async function retry<T>(context: Context, operation: Operation<T>): Promise<T> {
   const {nodes, tokens, states, clock, backoffMs, timeoutMs} = context
   const {attempt, pause, nextNodes, kind, signal} = operation
+  const isRequest = !!kind
   const limit = (lookup: Promise<void>): Promise<void> =>
     within(clock, timeoutMs, abortable(signal, lookup), new UnavailableError('no-way', '`url` did not answer'))
   const renewal = createRenewal(context, operation)
+
   /** The addresses that have failed this operation, and when it may return to each. */
   const tried = new Map<string, number>()
-  /** The rejections that a probe has confirmed. */
+  /** The rejections of this operation after which a probe did reach the broker. */
   let confirmed: {url: string; status: number | undefined; at: number}[] = []
   let failures = 0
-  /** Whether the last attempt to fetch a token for a gateway has failed. */
+  /** Whether the token fetch after a gateway's last rejection has failed. */
   let hasTokenFailed = false
+
   for (;;) {
     let node: Node | undefined
     let token: string | undefined
@@ -60,20 +63,26 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     let error: UnavailableError
     try {
       throwIfAborted(signal)
-      const chosen = await nodes.choose(nextNodes?.(), {limit, tried, isRequest: !!kind})
+      const chosen = await nodes.choose(nextNodes?.(), {limit, tried, isRequest})
       throwIfAborted(signal)
       token = await tokens.get()
       throwIfAborted(signal)
       node = chosen
-      return await attempt(node.url, token, () => {
+
+      const markHealthy = (): void => {
         wasHealthy = true
         failures = 0
         confirmed = []
         tried.clear()
         renewal.succeeded()
-        if (nodes.succeeded(chosen)) void discoverNodes(context, chosen.url, token)
-        if (kind) for (const failed of nodes.takeDueForCheck()) void checkNode(context, failed, token)
-      })
+
+        const isNodeListStale = nodes.succeeded(chosen)
+        if (isNodeListStale) void discoverNodes(context, chosen.url, token)
+        if (isRequest) {
+          for (const failed of nodes.takeDueForCheck()) void checkNode(context, failed, token)
+        }
+      }
+      return await attempt(node.url, token, markHealthy)
     } catch (caught) {
       // An abort is not the node's failure.
       throwIfAborted(signal)
@@ -81,6 +90,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       else if (node && caught instanceof ReplError) throw caught
       else error = unavailable(node ? 'unreachable' : 'no-way', node?.url ?? '`token`', caught)
     }
+
     // The application's `url` or `token` has failed, so nothing was sent.
     if (!node) {
       // All operations follow the backoff of the token route, so that they share its next fetch.
@@ -92,7 +102,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const {url} = node
     const {code, status, retryMs} = error
     const probes: boolean[] = []
-    const alike = confirmed.filter((rejection) => rejection.status === status)
+    const sameStatus = confirmed.filter((rejection) => rejection.status === status)
     const situation = {
       kind: kind?.() ?? 'stream',
       isBrowser: !!pageOrigin(),
@@ -100,15 +110,16 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       hasMetBroker: states.hasMetBroker,
       canRenew: renewal.canRenew(error, token),
       probes,
-      rejections: alike.length,
-      rejectedMs: alike[0] ? clock.now() - alike[0].at : 0,
+      rejections: sameStatus.length,
+      rejectedMs: sameStatus[0] ? clock.now() - sameStatus[0].at : 0,
     }
-    // Gateways often let health checks pass without credentials, so the probe is none. An unreadable error may be a rate
-    // limit on all streams, which only their own route shows. There, the broker answers that a topic is missing.
-    const probePath = !kind && situation.isUnreadable ? '/sse' : '/cursor'
+
+    // The probe is not a health check, because gateways often let those pass without credentials. An error that CORS
+    // hides may be a rate limit on streams only, so streams then probe `/sse`, where the broker responds with a 400.
+    const probePath = !isRequest && situation.isUnreadable ? '/sse' : '/cursor'
     const probe = {path: probePath, expects: 'cursor', cache: 'no-store', signal}
-    let decision: Decision
-    while ((decision = decide(error, situation)).action === 'probe') {
+    let decision = decide(error, situation)
+    while (decision.action === 'probe') {
       const hasReachedBroker = await send(context, url, token, probe).then(
         () => true,
         (error?: UnavailableError) => !!error?.response?.problem['type'],
@@ -116,7 +127,9 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       probes.push(hasReachedBroker)
       throwIfAborted(signal)
       situation.hasMetBroker = states.hasMetBroker
+      decision = decide(error, situation)
     }
+
     const {action, failover, newToken} = decision
     const refusal = error.response && new RefusedError(status as number, error.response.problem)
     if (action === 'renew') {
@@ -140,41 +153,46 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const isConfirmed = probes.at(-1)
     if (isConfirmed) confirmed.push({url, status, at: clock.now()})
     else confirmed = confirmed.filter((rejection) => rejection.url !== url)
+
     // Another try at a silent address costs a whole timeout, so it is avoided for as long.
     if (failover) nodes.failed(node, code === 'timeout' ? timeoutMs : 0)
     // A rate limit applies to the user, whatever the address.
     const isLimited = status === 429
     if (!isLimited) tried.set(url, clock.now() + retryMs)
+
     renewal.reset()
-    const renewed =
+    const renewalFailed =
       newToken &&
       renewal.renew().then(
         () => false,
         () => true,
       )
+
     const isDenied = isConfirmed === false && isAboutToken(error) && !hasTokenFailed
     // The backoff spreads the clients of a dead node over time.
-    await pause(Math.max(backoffMs(failures++), isLimited ? retryMs : nodes.waitMs(tried)), error, {
+    const waitMs = Math.max(backoffMs(failures++), isLimited ? retryMs : nodes.waitMs(tried))
+    await pause(waitMs, error, {
       url,
       denial: isDenied ? refusal : undefined,
       isRejected: !!isConfirmed && situation.rejections > 0,
     })
-    if (renewed) hasTokenFailed = await abortable(signal, renewed)
+    if (renewalFailed) hasTokenFailed = await abortable(signal, renewalFailed)
   }
 }
 
-/** Learns the cluster's nodes from one of them. This is optional, so errors are ignored. */
+/** Learns the cluster's nodes from one of them. */
 async function discoverNodes(context: Context, url: string, token: string | undefined): Promise<void> {
   try {
-    context.nodes.learn(
-      (await send(context, url, token, {path: '/cluster', expects: 'nodes', signal: context.closing.signal}))
-        .body as Cluster,
-    )
-  } catch {}
+    const {body} = await send(context, url, token, {path: '/cluster', expects: 'nodes', signal: context.closing.signal})
+    context.nodes.learn(body as Cluster)
+  } catch {
+    // Discovery is optional: the client continues with the addresses that it knows.
+  }
 }
 
-/** Finds out whether a node that has failed is back, without a request of the application at stake. */
+/** Checks whether a failed node is back, so that no request of the application has to risk a timeout there. */
 async function checkNode(context: Context, node: Node, token: string | undefined): Promise<void> {
   const request = {path: '/readyz', expects: 'status', signal: context.closing.signal}
-  context.nodes.checked(node, !!(await send(context, node.url, token, request).catch(() => false)))
+  const response = await send(context, node.url, token, request).catch(() => false)
+  context.nodes.checked(node, !!response)
 }

@@ -60,9 +60,8 @@ export async function createTopic(
 
 /** Returns a topic, or `undefined` if it doesn't exist. */
 export async function getTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<Topic | undefined> {
-  return (await send(client, 'GET', topicPath(name), 'retention', undefined, options).catch(
-    ignore('topic-not-found'),
-  )) as Topic | undefined
+  const response = send(client, 'GET', topicPath(name), 'retention', undefined, options)
+  return (await response.catch(ignore('topic-not-found'))) as Topic | undefined
 }
 
 /** Changes a topic's settings. Omitted settings are unchanged. */
@@ -83,8 +82,8 @@ export async function getOccupancy(
   options?: RequestOptions,
 ): Promise<Occupancy | undefined> {
   const path = `${topicPath(name)}/occupancy`
-  return (await send(client, 'GET', path, 'streams', undefined, options).catch(ignore('topic-not-found'))) as
-    Occupancy | undefined
+  const response = send(client, 'GET', path, 'streams', undefined, options)
+  return (await response.catch(ignore('topic-not-found'))) as Occupancy | undefined
 }
 
 /** Deletes a topic and its messages, if it exists. Subscribers are notified. */
@@ -118,7 +117,10 @@ function settingsOf({
   return {presence, presenceLog, expireAfterSeconds, endAfterSeconds, endPermission}
 }
 
-/** Sends a request with JSON, and returns the body of the response: one with the member `expects`, or none. */
+/**
+ * Sends a JSON request, and returns the response's body. The body must have the property `expects`, unless that is
+ * empty.
+ */
 export async function send(
   client: AnyClient,
   method: string,
@@ -131,7 +133,7 @@ export async function send(
   return (await client.request({method, path, expects, ...content, signal, patienceMs})).body
 }
 
-/** For `catch`: swallows the refusal with this code. */
+/** Returns a handler for `catch` that ignores a rejection with this code, and rethrows any other error. */
 export function ignore(code: string): (error: unknown) => undefined {
   return (error) => {
     if (!(error instanceof RefusedError) || error.code !== code) throw error
