@@ -35,11 +35,13 @@ export async function publishAll<Map extends TopicMap>(
 ): Promise<(Acknowledgement & {readonly topic: string})[]> {
   if (messages.length === 0) return []
   checkLimit(messages.length, BATCH_LINES_MAX, 'messages')
+
   const lines = messages.map(({topic, value, headers, type, end, key = randomKey()}) =>
     messageJson({topic, value: client.check(topic as TopicOf<Map>, value), headers, type, end, key}),
   )
   const body = lines.join('\n')
   checkLimit(new TextEncoder().encode(body).length, BATCH_BYTES_MAX, 'bytes')
+
   const headers = {'Content-Type': 'application/x-ndjson'}
   try {
     const response = await client.request({

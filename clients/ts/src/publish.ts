@@ -49,8 +49,8 @@ export function messageJson({value = null, ...rest}: {value: unknown; [name: str
 }
 
 /**
- * 128 random bits. `randomUUID` is missing in pages not served over TLS, and all of `crypto` in React Native. A key
- * must be unique, but not secret.
+ * Returns a random key, which must be unique but need not be secret. It avoids `randomUUID`, which pages without TLS
+ * lack, and has a fallback for React Native, which has no `crypto`.
  */
 export function randomKey(): string {
   const words = globalThis.crypto?.getRandomValues?.(new Uint32Array(4)) ?? [Date.now(), Math.random(), Math.random()]

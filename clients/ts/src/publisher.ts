@@ -1,7 +1,7 @@
 import type {Client} from './client.js'
 import {systemClock} from './clock.js'
 import {RefusedError, ReplError} from './error.js'
-import {internals} from './internals.js'
+import {contextOf} from './internals.js'
 import type {Acknowledgement} from './message.js'
 import {
   BATCH_LINES_MAX,
@@ -63,14 +63,14 @@ export interface Publisher<Value = unknown> {
 
 interface Publish extends Outgoing {
   readonly hasUserChanged: (() => boolean) | undefined
-  /** Its number among the messages of an answer. The topic takes each number once. */
+  /** The message's number within an LLM response. The broker accepts each number only once per topic. */
   readonly writerSeq?: number | undefined
 }
 
 interface PublisherQueue extends Queue<Publish> {
-  /** With `stopOnFailure`: why it has stopped. */
+  /** The error that has stopped the queue, if `stopOnFailure` is set. */
   failure?: {readonly error: unknown}
-  /** Resolves when every line has its result. Rejects if it has stopped. */
+  /** Resolves when every message is acknowledged or has failed. Rejects if the queue has stopped. */
   flush(): Promise<void>
 }
 
@@ -81,7 +81,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
   options: PublisherOptions = {},
 ): Publisher<InputOf<Map, Name>> {
   const {queueMax = 100_000, stopOnFailure} = options
-  const tokens = internals.get(client.onState)?.[0].tokens
+  const tokens = contextOf(client)?.tokens
   const guard = createEndGuard()
   const queue = createPublisherQueue(client, topic, options)
 
@@ -91,6 +91,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
       try {
         const {key = randomKey(), headers, type, end, latest} = options as PublishOptions
         if (latest) throw new TypeError('latest: use client.publish')
+
         const json = guard(topic, end, () => {
           if (isFull(queue, queueMax)) throw new ReplError('queue-full', `${queueMax} messages are already queued`)
           return messageJson({value: client.check(topic, value), headers, type, end})
@@ -105,7 +106,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
   }
 }
 
-/** It sends through `client.request`, so it also works with an application's own implementation of `Client`. */
+/** Creates a publisher's queue. It uses only `client.request`, so it works with an application's own `Client` too. */
 export function createPublisherQueue(
   client: Pick<Client, 'request'>,
   topic: string,
@@ -139,9 +140,9 @@ export function createPublisherQueue(
           isOfPreviousUser,
         })
       } catch (error) {
-        // All that wait are the previous user's.
+        // The queued messages may be the previous user's too.
         if (error instanceof ReplError && error.code === 'user-changed') for (const line of lines) line.reject(error)
-        // An application's own implementation of `Client` reports nothing but the refusal.
+        // An application's own `Client` doesn't call `onContentRejected`, so the error has to show when to split.
         if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
         throw error
       }
@@ -167,7 +168,7 @@ export function createPublisherQueue(
   return queue
 }
 
-/** Whether this many lines wait for a batch. Those in flight come first. */
+/** Whether at least `queueMax` messages are unsent. The messages in flight are at the front of the queue. */
 function isFull({lines}: PublisherQueue, queueMax: number): boolean {
   let unsent = lines.size
   for (const {isSent} of lines) {

@@ -6,17 +6,17 @@ import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX} from './publish.js'
 
 /** A message to publish. */
 export interface Outgoing {
-  /** The message without its key. */
+  /** The message as JSON, without its idempotency key. */
   readonly json: string
   readonly key: string | undefined
   readonly end?: boolean | undefined
-  /** Whether only the newest value matters, so that its failure leaves no hole. */
+  /** Whether only the newest value matters. If such a message fails, a final message behind it is still sent. */
   readonly latest?: boolean | undefined
-  /** Called when it is acknowledged or has failed. */
+  /** Called when the message is acknowledged or has failed. */
   onSettled?(): void
 }
 
-/** A message in a queue. */
+/** A queued message. It becomes one line of a batch's body. */
 export interface Line {
   /** Increases in the order of the calls. */
   readonly number: number
@@ -28,13 +28,13 @@ export interface Line {
 
 /** Lines that are sent together, unless a request with all of them times out or is rejected. */
 export interface Batch<Entry> {
-  /** Those that have no result yet. */
+  /** The lines that are neither acknowledged nor have failed. */
   readonly open: ReadonlySet<Entry & Line>
   /** Options for the request. Its signal aborts when no line is left. */
   readonly request: Partial<Request>
-  /** What an attempt sends: the first lines that are open now. */
+  /** Returns the headers and body for an attempt, with as many of the open lines as fit. */
   content(): Partial<Request>
-  /** Has the lines sent in halves if `post` fails. */
+  /** Requests that the batch be sent again in two halves if `post` fails. */
   split(): void
 }
 
@@ -61,21 +61,24 @@ export interface Queue<Entry> {
 export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>): Queue<Entry> {
   const {post, batchMax = BATCH_LINES_MAX, linger, onError, onIdle} = options
   const lines = new Set<Entry & Line>()
-  /** Those that end the topic, and are not sent yet. */
+  /** The final messages (`end: true`) that have not been sent yet. */
   const ends = new Set<Entry & Line>()
   let count = 0
   let charsMax = BATCH_CHARS_MAX
   let sending: Promise<void> | undefined
-  /** Tells the batch in flight. */
+  /** Tells the batch in flight that a line has its result. */
   let onSettled: ((line: Entry & Line) => void) | undefined
 
-  /** The first lines that fit a request. A final message goes alone: it may need a right that the others don't. */
+  /** Takes the first lines that fit a request. A final message is sent alone, since it may need another permission. */
   const take = (candidates: Iterable<Entry & Line>): (Entry & Line)[] => {
     const batch: (Entry & Line)[] = []
     let chars = 0
     for (const line of candidates) {
       chars += line.json.length
-      if (batch[0] && (batch[0].end || line.end || chars > charsMax || batch.length >= batchMax)) break
+      const isFull = chars > charsMax || batch.length >= batchMax
+      const needsOwnRequest = batch[0]?.end || line.end
+      if (batch.length > 0 && (needsOwnRequest || isFull)) break
+
       line.isSent = true
       ends.delete(line)
       batch.push(line)
@@ -83,40 +86,53 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     return batch
   }
 
-  /** Settles every line of a batch. */
+  /** Sends a batch, in several requests if necessary, until each line is acknowledged or has failed. */
   const send = async (batch: readonly (Entry & Line)[], origin?: Origin): Promise<void> => {
     const abort = new AbortController()
     const open = new Set(batch.filter((line) => lines.has(line)))
-    onSettled = (line) => open.delete(line) && !open.size && abort.abort()
+    onSettled = (line) => {
+      const wasOpen = open.delete(line)
+      if (wasOpen && open.size === 0) abort.abort()
+    }
+
+    /** The lines of the latest attempt. */
     let sent: (Entry & Line)[]
-    const content = (): Partial<Request> => encode((sent = take(open)))
-    const shrink = (since: Origin): Partial<Request> => {
-      origin = since
+    const content = (): Partial<Request> => {
+      sent = take(open)
+      return encode(sent)
+    }
+    const shrink = (earlierAttempt: Origin): Partial<Request> => {
+      origin = earlierAttempt
       charsMax = sent.reduce((chars, {json}) => chars + json.length / 4, BATCH_CHARS_MIN)
       return content()
     }
+
     while (open.size) {
       sent = [...open]
       let isContentRejected = false
-      const onContentRejected = (since: Origin | undefined): void => {
-        origin = since
+      const onContentRejected = (earlierAttempt: Origin | undefined): void => {
+        origin = earlierAttempt
         isContentRejected = true
       }
+
       try {
         const request = {signal: abort.signal, origin, shrink, onContentRejected}
         const {status, body} = await post({open, content, request, split: () => onContentRejected(origin)})
         const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
-        // 200 instead of 201: a duplicate of a message that is already stored.
+        // The status is 200 instead of 201 if the message was already stored.
         sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
         charsMax = Math.min(charsMax * BATCH_GROWTH, BATCH_CHARS_MAX)
       } catch (error) {
-        if (sent[1] && isContentRejected) {
-          const middle = sent.length >> 1
+        if (sent.length > 1 && isContentRejected) {
+          const middle = Math.floor(sent.length / 2)
           for (const part of [sent.slice(0, middle), sent.slice(middle), [...open]]) await send(part, origin)
           return
         }
+
         onError?.(error)
-        for (const line of error instanceof RefusedError || isContentRejected ? sent : open) line.reject(error)
+        // A rejection concerns only the lines that were sent. Any other error fails the whole batch.
+        const failed = error instanceof RefusedError || isContentRejected ? sent : open
+        for (const line of failed) line.reject(error)
       }
     }
   }
@@ -128,7 +144,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     onIdle()
   }
 
-  const leave = (line: Entry & Line): void => {
+  const remove = (line: Entry & Line): void => {
     if (!lines.delete(line)) return
     ends.delete(line)
     line.onSettled?.()
@@ -145,16 +161,21 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
         number: count++,
         result: new Promise((...settlers) => ([resolve, reject] = settlers)),
         resolve(acknowledgement) {
-          leave(line)
+          remove(line)
           resolve(acknowledgement)
         },
         reject(error) {
-          leave(line)
+          remove(line)
           reject(error)
-          // Their callers could not know that they would close a topic with a hole.
-          if (!line.latest) for (const other of ends) if (other.number > line.number) other.reject(error)
+          if (line.latest) return
+
+          // A later final message fails too, or it would end a topic in which this message is missing.
+          for (const end of ends) {
+            if (end.number > line.number) end.reject(error)
+          }
         },
       }
+
       lines.add(line)
       if (line.end) ends.add(line)
       sending ??= sendAll()
@@ -164,8 +185,8 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
 }
 
 /**
- * Creates a function that returns what `encode` does. If that throws, so does an `end` of the same topic in the same
- * tick: its caller can't know of the hole yet.
+ * Creates a wrapper for encoding messages. If `encode` throws, a final message for the same topic in the same tick
+ * throws too, because its caller can't know yet that an earlier message is missing.
  */
 export function createEndGuard(): (topic: string, end: boolean | undefined, encode: () => string) => string {
   const errors = new Map<string, unknown>()
@@ -184,8 +205,9 @@ export function createEndGuard(): (topic: string, end: boolean | undefined, enco
 function encode(batch: readonly Outgoing[]): Partial<Request> {
   const [first, second] = batch
   if (!first) throw new ReplError('closed', 'no messages')
+
   const {json, key = ''} = first
-  // A header would lose the quotes and spaces of a key, and can't hold every character.
+  // Only a simple key is sent as a header, which would lose quotes and spaces, and can't hold every character.
   const hasHeader = !second && /^[\w-]+$/.test(key)
   const body = hasHeader ? json : batch.map(withKey).join('\n')
   return {
@@ -193,7 +215,8 @@ function encode(batch: readonly Outgoing[]): Partial<Request> {
       'Content-Type': `application/${second ? 'x-ndjson' : 'json'}`,
       ...(hasHeader && {'Idempotency-Key': key}),
     },
-    // No node takes a larger message, and this much gets its refusal. After a long upload, it would close the connection.
+    // An oversized message is cut to just above the limit, so that the node rejects it with 413. During a longer
+    // upload, the node would close the connection instead.
     body: second ? body : body.slice(0, MESSAGE_BYTES_MAX + 1),
     expects: 'seq',
   }
