@@ -8,14 +8,14 @@ import {withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
 import type {TimeSample} from './start.js'
 
-/** React Native's own `fetch` returns a response only when it is complete. */
+/** The message of the error `buffered`. React Native's own `fetch` returns a response only when it is complete. */
 const BUFFERED = 'a proxy buffers the stream, or `fetch` does: in React Native, pass expo/fetch'
 
 /** Receives the events of a connection. */
 export interface ConnectionSink {
   /** Called before the first event. */
   response?(sample: TimeSample): void
-  /** May return the `createdAt` of a message, which shows whether it was delayed. */
+  /** Handles an event. For a message, it may return `createdAt`, from which the caller detects a buffering proxy. */
   event(event: StreamEvent): unknown
   /** Called after the events of each chunk. Returns a promise if the reader has to pause until it settles. */
   drained?(): Promise<unknown> | undefined
@@ -27,13 +27,18 @@ export interface Connection {
   idleMs(): number
   close(): void
   /**
-   * Resolves when closed here. Rejects with an `UnavailableError` if the stream is not opened, breaks or ends. The retry
-   * policy says whether that is final.
+   * Resolves after `close`. Rejects with an `UnavailableError` if the stream fails to open, breaks or is ended by the
+   * node. The retry policy decides whether that failure is final.
    */
   readonly ended: Promise<void>
 }
 
-/** @param cursor Where the previous poll has ended. It is not in the URL, by which browsers cache a CORS preflight. */
+/**
+ * Opens a stream or sends a poll, and passes its events to the sink.
+ *
+ * @param cursor Where the previous poll has ended. It is sent as a header, because browsers cache a CORS preflight by
+ * its URL.
+ */
 export function connect(
   context: Context,
   url: string,
@@ -43,10 +48,11 @@ export function connect(
   cursor?: string,
 ): Connection {
   const {clock, fetch, timeoutMs, keepAliveMs} = context
-  /** Ends the stream, or later the diagnosis of its silence. */
+  /** Aborts the current request: first the stream, and later the probe of `diagnoseSilence`. */
   let abort = new AbortController()
   const {signal} = abort
   const close = (): void => abort.abort()
+
   let lastReadAt = clock.now()
   const elapsedMs = stopwatch(clock)
   let retryMs = 0
@@ -71,12 +77,13 @@ export function connect(
       // A custom `fetch` may ignore the signal.
       await withRoomForStream(context.states, (init) => abortable(signal, open(init)))
     } catch (caught) {
-      const error = isSilent
-        ? await diagnoseSilence()
-        : caught instanceof ReplError
-          ? caught
-          : unavailable('unreachable', url, caught)
+      let error: ReplError
+      if (isSilent) error = await diagnoseSilence()
+      else if (caught instanceof ReplError) error = caught
+      else error = unavailable('unreachable', url, caught)
+
       if (abort.signal.aborted) return
+      // Without a `Retry-After` header, the stream's last `retry:` field sets the delay.
       if (error instanceof UnavailableError && !error.retryMs) Object.assign(error, {retryMs})
       throw error
     } finally {
@@ -90,29 +97,34 @@ export function connect(
     // Every stream's path has a query. Older nodes ignore the parameter.
     if (context.compress) path += '&compress=gzip'
     const response = await fetch(url + path, {...init, headers, cache: 'no-store', signal})
+
     if (response.status !== 200) throw await responseError(context, url, response, path)
     if (!response.headers.get('Content-Type')?.startsWith('text/event-stream')) {
       throw foreign(url, 200)
     }
     if (!response.body) throw new UnavailableError('buffered', BUFFERED)
-    // The headers of a poll that has waited may have been held back as long.
+
+    // Later polls give no time sample: a proxy may have held back their headers for as long as the poll waited.
     if (!cursor) {
       const time = Date.parse(`${response.headers.get('Repl-Time')}`) || 0
       sink.response?.({time, receivedAt: clock.now(), roundTripMs: elapsedMs()})
       // How far the broker's clock is ahead of this machine's.
       context.states.aheadMs = Date.parse(`${response.headers.get('Date')}`) + DATE_ERROR_MS - clock.date() || 0
     }
+
     await read(response.body.getReader())
     throw new UnavailableError('ended', 'the node ended the stream')
   }
 
   const read = async (reader: ReadableStreamDefaultReader<Uint8Array>): Promise<void> => {
     const parseChunk = createParser({event: sink.event, retry: (ms) => (retryMs = ms)})
-    // Frees the connection, and ends the loop.
+    // On an abort, cancelling the reader frees the connection and ends the loop below.
     abortable(signal, reader.closed).catch(() => reader.cancel().catch(() => {}))
+
     for (;;) {
       const {done, value} = await reader.read()
       if (done || signal.aborted) return
+
       lastReadAt = clock.now()
       if (!hasReceived) {
         hasReceived = true
@@ -120,6 +132,7 @@ export function connect(
         checkIdle()
       }
       parseChunk(value)
+
       // Back-pressure: while this waits, buffers fill up and the broker stops sending.
       isPaused = true
       await sink.drained?.()
@@ -132,8 +145,10 @@ export function connect(
   const diagnoseSilence = async (): Promise<UnavailableError> => {
     abort = new AbortController()
     if (hasReceived) return unavailable('stalled', url, 'the stream fell silent')
-    const impatient = {...context, timeoutMs: Math.min(timeoutMs, PROMPT_MS_MAX)}
-    const isReachable = await send(impatient, url, token, {path: '/livez', signal: abort.signal}).then(
+
+    // If the node answers a short request promptly, something on the way is buffering the stream.
+    const probeContext = {...context, timeoutMs: Math.min(timeoutMs, PROMPT_MS_MAX)}
+    const isReachable = await send(probeContext, url, token, {path: '/livez', signal: abort.signal}).then(
       () => true,
       (error?: UnavailableError) => error?.response?.isBroker,
     )

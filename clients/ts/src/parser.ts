@@ -12,7 +12,7 @@ export interface StreamSink {
   event(event: StreamEvent): void
   /** The server set the reconnection time, in milliseconds. */
   retry(ms: number): void
-  /** A line that the standard ignores. */
+  /** Receives each line that the standard ignores, such as a comment or an unknown field. */
   other?(line: string): void
 }
 
@@ -23,25 +23,28 @@ export interface StreamSink {
  * @returns A function that takes the next bytes. It throws a `RangeError` if an event exceeds {@link EVENT_CHARS_MAX}.
  */
 export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
-  // Removes a byte order mark, and holds back incomplete characters.
+  // The decoder removes a byte order mark, and holds back incomplete characters.
   const decoder = new TextDecoder()
-  /** The unfinished line, and whether the last chunk ended with a CR, which an LF may complete. */
+  /** The unfinished last line of the previous chunk. */
   let rest = ''
+  /** Whether the previous chunk ended with a CR, so that a leading LF belongs to the same line break. */
   let isAfterCr = false
   let type = ''
   let id = ''
   let data: string | undefined
 
-  const line = (text: string): void => {
+  const parseLine = (text: string): void => {
     if (!text) {
       if (data !== undefined) sink.event({type: type || 'message', data, id})
       type = ''
       data = undefined
       return
     }
+
     const colon = text.indexOf(':')
     const field = colon < 0 ? text : text.slice(0, colon)
     const value = colon < 0 ? '' : text.slice(colon + (text[colon + 1] === ' ' ? 2 : 1))
+
     if (field === 'data') data = data === undefined ? value : `${data}\n${value}`
     else if (field === 'id' && !value.includes('\0')) id = value
     else if (field === 'event') type = value
@@ -54,11 +57,12 @@ export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
     if (!text) return
     if (isAfterCr && text[0] === '\n') text = text.slice(1)
     isAfterCr = text.endsWith('\r')
+
     // `rest` has no line end, so only the new text is searched.
     const lines = text.split(/\r\n?|\n/)
     lines[0] = rest + lines[0]
     rest = lines.pop() as string
-    lines.forEach(line)
+    lines.forEach(parseLine)
     if (rest.length + (data?.length ?? 0) > EVENT_CHARS_MAX) throw new RangeError('an event is too large')
   }
 }

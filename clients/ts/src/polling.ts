@@ -11,7 +11,7 @@ import {onAbort} from './signal.js'
 export interface Buffering {
   /** Whether new connections poll. */
   isPolling: boolean
-  /** No other check begins before this time. */
+  /** The earliest time for the next buffering check. */
   notBefore: number
 }
 
@@ -33,7 +33,7 @@ export function streamOrPoll(
   const {isPolling} = buffering
   let connection: Connection
   let cursor: string | undefined
-  /** What to send with the next poll. It is unset until the current one is complete. */
+  /** The `poll` parameter for the next poll. It is `undefined` until the current poll is complete. */
   let next: string | undefined = ''
   let isReady = false
   let isClosed = false
@@ -47,6 +47,7 @@ export function streamOrPoll(
     connection.close()
   }
 
+  /** Runs a buffering check if one is due, and closes the connection if it has the wrong transport. */
   const reconsider = async (): Promise<void> => {
     if (canSwitch && !isClosed && clock.now() >= buffering.notBefore) {
       buffering.notBefore = Infinity
@@ -67,17 +68,21 @@ export function streamOrPoll(
   const observer: ConnectionSink = {
     ...sink,
     response(sample) {
-      // Nodes that don't send their time can't be polled.
+      // A node that doesn't send its time is too old to support polling.
       canSwitch &&= !!sample.time
       aheadMs = sample.time - clock.now()
       sink.response(sample)
     },
     event(event) {
       cursor = event.id
-      const messageAheadMs = Date.parse(`${sink.event(event)}`) - clock.now()
+      const createdAt = sink.event(event)
+      // This is `NaN` for a control event, which makes both comparisons false.
+      const messageAheadMs = Date.parse(`${createdAt}`) - clock.now()
       if (messageAheadMs > aheadMs) aheadMs = messageAheadMs
+      const isDelayed = isReady && messageAheadMs < aheadMs - LATE_MS
+
       if (event.type === 'repl.poll') next = (parse(event.data) as {next: string}).next
-      if (next || (isReady && messageAheadMs < aheadMs - LATE_MS)) void reconsider()
+      if (next || isDelayed) void reconsider()
       if (event.type === 'repl.ready') {
         isReady = true
         watchSilence()
@@ -87,13 +92,15 @@ export function streamOrPoll(
 
   const run = async (): Promise<void> => {
     while (!isClosed) {
-      // Polls don't wait until one has got to `repl.ready`.
+      // Until a poll has reached `repl.ready`, `next` is empty, and the node is asked to respond at once.
       const waitMs = next ? keepAliveMs : 0
       const query = isPolling ? `&wait=${waitMs}ms&poll=${next}` : ''
       next = undefined
+
       connection = connect({...context, timeoutMs: timeoutMs + waitMs}, url, path + query, token, observer, cursor)
       watchSilence()
       await connection.ended.catch((error: unknown) => {
+        // The end of the response is an error unless it has completed a poll.
         if (next === undefined) throw error
       })
     }
@@ -103,8 +110,9 @@ export function streamOrPoll(
 }
 
 /**
- * Sets `isPolling` to whether a complete response arrives where the event of an open one doesn't. A slow link delays both
- * events of a check, and a dead node sends none. Returns whether the result is certain.
+ * Checks whether a proxy buffers streams, and sets `isPolling` accordingly. The node sends two events with a pause
+ * between them. A slow link delays both, while a buffering proxy delivers them together. Returns whether the result is
+ * certain.
  */
 async function checkBuffering(
   context: Context,
@@ -116,7 +124,8 @@ async function checkBuffering(
   const timeoutMs = context.timeoutMs + 2 * CHECK_MS
   const arrivals: number[] = []
   let cancelTimer: (() => void) | undefined
-  // The events also arrive together after the event loop was blocked, so only the wait since then counts.
+
+  // A blocked event loop also makes the events arrive together, so the wait is measured from the last blockage.
   let waitingSince = clock.now()
   let tickedAt = waitingSince
   /** Notices a blocked event loop, and returns the time. */
@@ -127,20 +136,27 @@ async function checkBuffering(
     cancelTimer = clock.after(100, tick)
     return tickedAt
   }
+
   const connection = connect({...context, timeoutMs, keepAliveMs: timeoutMs}, url, '/sse?check=buffering', token, {
     event: () => arrivals.push(tick()),
   })
   tick()
   await connection.ended.catch(() => {}).finally(onAbort(signal, connection.close))
   cancelTimer?.()
+
   const [first = 0, last] = arrivals
   if (!last) return false
   if (last - first > CHECK_MS / 4) {
     buffering.isPolling = false
     return true
   }
-  // The events also arrive together if every response is slow to start. Then a short one is no faster.
-  if (await send(context, url, token, {path: '/livez', signal}).catch((error?: UnavailableError) => error?.status))
-    buffering.isPolling = clock.now() - last < first - waitingSince - CHECK_MS / 2
+
+  // The events also arrive together if every response is slow to start. Only with buffering is a short request faster.
+  const probe = send(context, url, token, {path: '/livez', signal})
+  const hasResponded = await probe.catch((error?: UnavailableError) => error?.status)
+  if (hasResponded) {
+    const probeMs = clock.now() - last
+    buffering.isPolling = probeMs < first - waitingSince - CHECK_MS / 2
+  }
   return buffering.isPolling
 }
