@@ -23,13 +23,13 @@ export function isAfter(id: Cursor, cursor: Cursor): boolean {
   return id.length === cursor.length ? id > cursor : id.length > cursor.length
 }
 
-/** A message's place in the cluster's order. The acknowledgements of a batch have no time. */
+/** A message's cursor and creation time. The time is missing in the acknowledgements of a batch. */
 export interface Place {
   readonly id: Cursor
   readonly createdAt?: string | undefined
 }
 
-/** Whether a message comes after another. A rolled-back volume reuses cursors, which only the times tell apart. */
+/** Whether a message comes after another. A node whose disk was rolled back reuses cursors, so times count too. */
 export function isNewer(message: Place, other: Place | undefined): boolean {
   // A comparison with a missing time is false.
   return !other || isAfter(message.id, other.id) || (message.createdAt as string) > (other.createdAt as string)
@@ -37,10 +37,11 @@ export function isNewer(message: Place, other: Place | undefined): boolean {
 
 /** The oldest of some cursors, if there is any. */
 export function oldestOf(cursors: readonly (Cursor | undefined)[]): Cursor | undefined {
-  return cursors.reduce(
-    (oldest, cursor) => (cursor && (!oldest || isAfter(oldest, cursor)) ? cursor : oldest),
-    undefined,
-  )
+  let oldest: Cursor | undefined
+  for (const cursor of cursors) {
+    if (cursor && (!oldest || isAfter(oldest, cursor))) oldest = cursor
+  }
+  return oldest
 }
 
 /** Whether the cluster has gone back within its epoch, as with a restored volume. New messages then reuse cursors. */

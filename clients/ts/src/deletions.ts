@@ -5,7 +5,9 @@ import {isAfter, type Cursor} from './cursor.js'
 /** The latest deletions that a subscriber or a stream knows of. */
 export interface Deletions {
   readonly topics: Set<string>
-  /** None of them happened after this cursor. It is unknown until the connection that replays them is up to date. */
+  /**
+   * All of these deletions happened at or before this cursor. For replayed deletions, it is unset until `repl.ready`.
+   */
   upTo?: Cursor | undefined
 }
 
@@ -13,6 +15,7 @@ export interface Deletions {
 export function recordDeletion(holder: {deletions?: Deletions}, topic: string, id: Cursor, isReplay: boolean): boolean {
   if (!mayRepeat(holder.deletions, id)) holder.deletions = {topics: new Set()}
   if (isReplay && holder.deletions.topics.has(topic)) return false
+
   holder.deletions.topics.add(topic)
   holder.deletions.upTo = isReplay ? undefined : id
   return true

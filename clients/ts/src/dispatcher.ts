@@ -15,14 +15,17 @@ import {covers, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
 
-/** Dispatches the events of one stream. An event visits only the subscribers that it is about, and the unsettled ones. */
+/**
+ * Passes the events of one stream to its subscribers. An event visits only the subscribers of its topic, and those that
+ * have a position of their own (see {@link Positions}).
+ */
 export interface Dispatcher {
   readonly positions: Positions
-  /** What the next connection has to select. */
+  /** The selections that the next connection has to cover. */
   wanted(): Selection[]
-  /** Starts again, for a connection with this selection and cursor. Subscribers that need more wait for the next one. */
+  /** Resets the dispatcher for a new connection. Subscribers that the selection doesn't cover wait for a later one. */
   begin(selection: Selection, cursor: Cursor | undefined, lists: KeptLists): void
-  /** Hands the presence to the subscribers, once the connection has brought it up to date. */
+  /** Delivers the presence snapshots, which are held back until the connection has brought them up to date. */
   releasePresence(): void
   /** The member list of a topic, if a connection that resumes from `cursor` can continue it. */
   list(topic: string, cursor: Cursor): PresenceSnapshot | undefined
@@ -33,7 +36,7 @@ export interface Dispatcher {
   add(subscriber: Subscriber): boolean
   remove(subscriber: Subscriber): void
   has(subscriber: Subscriber): boolean
-  /** Whether it has all of the stream's subscribers, and the stream selects exactly what they need. */
+  /** Whether the connection serves all of the stream's subscribers, and selects nothing else. */
   matches(): boolean
   /**
    * Dispatches an event at position `id` to the subscribers that haven't received it. Returns whether any of them has
@@ -50,7 +53,7 @@ interface GapEvent extends Gap {
   readonly lastMissed?: readonly Cursor[]
 }
 
-/** @param restart Removes a subscriber, which needs a stream that begins at its call of `subscribe`. */
+/** @param restart Moves a subscriber to another stream, which begins exactly at its call of `subscribe`. */
 export function createDispatcher(restart: (subscriber: Subscriber) => void): Dispatcher {
   const positions = createPositions()
   const {unsettled, unsettle} = positions
@@ -58,19 +61,24 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const attached = createRoutes()
   /** The subscribers whose queue may be full. */
   const congested = new Set<Subscriber>()
+
   let snapshots = createPresenceSnapshots()
   /** Subscribers see no presence before the connection's first `repl.ready`, since the kept lists may be outdated. */
   let isPresenceCurrent = false
   /** Named topics that have ended (had their final message), for subscribers that are added later. */
   const ended = new Set<string>()
+
   /**
    * Gaps and deletions, by topic, deferred until the stream reaches a subscriber's resume cursor. The broker reports them
    * before the history, without a position. If a message of the topic follows that the subscriber has already received,
    * they are older than that message, and are dropped.
    */
   const deferred = new Map<Subscriber, Map<string, (() => void)[]>>()
-  /** What the stream has reported, for subscribers that are added later. */
+  /**
+   * The deletions that the stream has reported. Subscribers that are added later must not mistake them for new ones.
+   */
   const reported: {deletions?: Deletions} = {}
+
   let selection = attached.selection()
   /** Whether the connection still reports what happened before it was opened. */
   let isReplay = true
@@ -83,7 +91,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
     const {cursor, start} = subscriber
-    // A tail continues at a time, which doesn't tell a restored broker that the subscriber knows another epoch.
+    // A tail that was restarted asks for a time instead of a cursor. The broker then can't notice that the subscriber
+    // comes from another epoch, so the client reports that gap itself.
     if (start?.kind === 'since' && cursor && !isSameEpoch(id, cursor)) {
       subscriber.cursor = id
       reportGap(subscriber, {requested: cursor, firstAvailable: id, reason: 'epoch', topics: []})
@@ -96,31 +105,44 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       deferred.delete(subscriber)
       for (const reports of held.values()) reports.forEach(runCallback)
     }
+
     if (isNew) subscriber.after = undefined
     return isNew
   }
 
-  /** Whether a subscriber gets this message, or without one, a gap. Either may be older than its start. */
-  const admits = (subscriber: Subscriber, message?: Message): boolean => {
+  /**
+   * Whether a message is recent enough for a subscriber's start. Without a message, the question is about a gap. If
+   * this stream can't tell, the subscriber is restarted on another one.
+   */
+  const checkStart = (subscriber: Subscriber, message?: Message): boolean => {
     const {start} = subscriber
     if (!start) return true
     if (!attached.has(subscriber)) return false
+
     const verdict = classify(start, message)
     if (verdict !== 'restart') return verdict === 'deliver'
-    if (start.kind !== 'early') restart(subscriber)
-    // They move together, so that one more stream is enough.
-    else for (const other of unsettled) if (other.start?.kind === 'early' && attached.has(other)) restart(other)
+
+    if (start.kind === 'early') {
+      // All early subscribers restart together, so that they need only one more stream.
+      for (const other of unsettled) {
+        if (other.start?.kind === 'early' && attached.has(other)) restart(other)
+      }
+    } else {
+      restart(subscriber)
+    }
     return false
   }
 
   /** Returns `false` if the subscriber skips the message. */
   const deliver = (subscriber: Subscriber, message: Message, id: Cursor): boolean => {
-    // A node that seemed to lag behind may have been rolled back.
+    // `markReady` may have moved `after` ahead for a lagging node. If the node was rolled back instead, new messages
+    // reuse those cursors, and must not be skipped.
     if (subscriber.after === subscriber.newest?.id && isNewer(message, subscriber.newest)) subscriber.after = undefined
     if (!advance(subscriber, id, message.topic)) return false
+
     // The topic exists again, so its next deletion is a new one.
     subscriber.deletions?.topics.delete(message.topic)
-    if (!admits(subscriber, message)) return false
+    if (!checkStart(subscriber, message)) return false
 
     if (subscriber.start?.kind !== 'tail') subscriber.start = undefined
     subscriber.cursor = id
@@ -130,30 +152,34 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const reportGap = (subscriber: Subscriber, gap: Gap): void => {
-    // A stream in the new epoch can't tell what the old one had.
-    if (gap.reason === 'epoch' || admits(subscriber)) runCallback(() => subscriber.gap(gap))
+    // A change of epoch is always reported, since no stream can show whether the lost messages preceded the start.
+    if (gap.reason === 'epoch' || checkStart(subscriber)) runCallback(() => subscriber.gap(gap))
   }
 
   /** Moves all subscribers to an event that is not a message. */
   const pass = (id: Cursor, isUpToDate: boolean): void => {
     positions.pass(id)
     for (const subscriber of unsettled) {
-      // A deferred gap may move the subscriber to another stream.
-      const isNew = attached.has(subscriber) && advance(subscriber, id) && attached.has(subscriber)
-      // A cursor from before the start would bring a backlog to whoever resumes from it.
+      if (!attached.has(subscriber)) continue
+      const isNew = advance(subscriber, id)
+      // Reporting a deferred gap may have moved the subscriber to another stream.
+      if (!isNew || !attached.has(subscriber)) continue
+
+      // The application must not see a cursor from before the start: resuming from it would replay older messages.
       const {start, cursor} = subscriber
       const hasStarted = !start || (cursor ? isAfter(id, cursor) : isUpToDate)
-      if (isNew && hasStarted) subscriber.cursor = id
+      if (hasStarted) subscriber.cursor = id
     }
   }
 
   const markReady = (subscriber: Subscriber, id: Cursor): void => {
     const newest = subscriber.from === 'now' && subscriber.start?.newest
-    // This node may lag behind the one from which the client knows that message.
+    // This node may lag behind, and send messages later that the client had seen before the call. Skip those too.
     if (newest && isSameEpoch(newest.id, id) && isAfter(newest.id, subscriber.after ?? id)) {
       subscriber.cursor = subscriber.after = newest.id
       subscriber.newest = newest
     }
+
     subscriber.start = undefined
     subscriber.cursor ??= subscriber.after
     if (subscriber.deletions) subscriber.deletions.upTo ??= id
@@ -161,25 +187,55 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     runCallback(() => subscriber.ready())
   }
 
+  /** Returns whether any subscriber has received the message. `isNew` says whether the settled subscribers lack it. */
+  const dispatchMessage = (message: Message, id: Cursor, isNew: boolean): boolean => {
+    const {topic, end} = message
+    reported.deletions?.topics.delete(topic)
+    if (!end) ended.delete(topic)
+    else if (selection.topics.includes(topic)) ended.add(topic)
+
+    let isDelivered = false
+    for (const subscriber of attached.of(topic)) {
+      if (subscriber.shared && !isNew) continue
+      if (deliver(subscriber, message, id)) isDelivered = true
+    }
+    return isDelivered
+  }
+
   const dispatchGap = ({lastMissed, ...gap}: GapEvent, id: Cursor): void => {
     const topicsMax = lastMissed ? DETAILED_GAP_TOPICS_MAX : GAP_TOPICS_MAX
     const namesAllTopics = gap.topics.length > 0 && gap.topics.length < topicsMax
-    for (const subscriber of namesAllTopics ? new Set(gap.topics.flatMap(attached.of)) : attached) {
+    const candidates = namesAllTopics ? new Set(gap.topics.flatMap(attached.of)) : attached
+
+    for (const subscriber of candidates) {
       unsettle(subscriber)
-      // The stream continues with new messages only.
-      if (isRollback(gap)) subscriber.after = subscriber.start = undefined
+      // After a rollback, the stream sends only new messages, so none may be skipped.
+      if (isRollback(gap)) {
+        subscriber.after = undefined
+        subscriber.start = undefined
+      }
+
       const topics = gap.topics.filter((topic, index) => mayHaveMissed(subscriber, topic, lastMissed?.[index]))
       const mayBeAny = !namesAllTopics || topics.length >= GAP_TOPICS_MAX
-      // A deletion follows. It is a new one, but a starting subscriber may have moved to another stream by then.
-      for (const topic of gap.reason === 'recreated' ? topics : []) {
-        if (isStarting(subscriber)) recordDeletion(subscriber, topic, id, isReplay)
-        else subscriber.deletions?.topics.delete(topic)
+
+      // A deletion event follows, and must not count as a repetition. A starting subscriber records the deletion now,
+      // since the gap may move it to another stream.
+      if (gap.reason === 'recreated') {
+        for (const topic of topics) {
+          if (isStarting(subscriber)) recordDeletion(subscriber, topic, id, isReplay)
+          else subscriber.deletions?.topics.delete(topic)
+        }
       }
-      // The first available message may be of another topic, and come before those that are lost.
-      if (!mayBeAny && subscriber.after && !isAfter(gap.firstAvailable, subscriber.after))
+
+      // Even a subscriber past `firstAvailable` may be affected, because that message may belong to another topic.
+      const isAhead = subscriber.after && !isAfter(gap.firstAvailable, subscriber.after)
+      if (isAhead && !mayBeAny) {
         for (const topic of topics) defer(subscriber, topic, () => reportGap(subscriber, {...gap, topics: [topic]}))
-      else if (topics[0]) reportGap(subscriber, {...gap, topics: topics.slice(0, GAP_TOPICS_MAX)})
-      // On its own, since a subscriber can't tell that its part of the list is cut short.
+      } else if (topics.length > 0) {
+        reportGap(subscriber, {...gap, topics: topics.slice(0, GAP_TOPICS_MAX)})
+      }
+
+      // A subscriber can't tell that its list is incomplete, so it also gets a gap that stands for any topic.
       if (mayBeAny) reportGap(subscriber, {...gap, topics: []})
     }
   }
@@ -187,6 +243,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const dispatchDeletion = (topic: string, id: Cursor): void => {
     // If the topic had ended, only a new stream tells later subscribers whether it is gone for good.
     if (ended.delete(topic)) selection = {...selection, topics: selection.topics.filter((other) => other !== topic)}
+
     const wasReplayed = isReplay
     recordDeletion(reported, topic, id, wasReplayed)
     for (const subscriber of attached.of(topic)) {
@@ -218,7 +275,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     wanted: () => [attached.selection(), ...[...unsettled].map(({selection}) => selection)],
     list(topic, cursor) {
       const list = snapshots.list(topic)
-      // Only a whole list says whether presence is still off.
+      // If presence was off, ask for the whole list again: a list of changes wouldn't say whether it still is.
       return list && !('off' in list) && isSameEpoch(list.at, cursor) ? list : undefined
     },
     begin(next, cursor, lists) {
@@ -229,6 +286,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       isPresenceCurrent = false
       ended.clear()
       deferred.clear()
+
       // A subscriber that has joined the previous connection while this one was opening may need more than it selects.
       if (!covers(selection, attached.selection())) {
         for (const subscriber of attached) {
@@ -237,6 +295,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
           attached.delete(subscriber)
         }
       }
+
       for (const subscriber of unsettled) dispatcher.add(subscriber)
     },
     releasePresence() {
@@ -246,16 +305,22 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     add(subscriber) {
       if (attached.has(subscriber)) return true
       if (!covers(selection, subscriber.selection)) return false
+
       attached.add(subscriber)
       if (subscriber.drained()) congested.add(subscriber)
-      if (isStarting(subscriber) && mayRepeat(reported.deletions, positions.cursor))
+      if (isStarting(subscriber) && mayRepeat(reported.deletions, positions.cursor)) {
         subscriber.deletions ??= {...reported.deletions, topics: new Set(reported.deletions.topics)}
-      // Replays what the other subscribers know already: presence, and topics that have ended.
-      for (const snapshot of snapshots.all())
-        if (isPresenceCurrent && watches(subscriber.selection, snapshot))
+      }
+
+      // Replay what the other subscribers know already: presence, and topics that have ended.
+      for (const snapshot of snapshots.all()) {
+        if (isPresenceCurrent && watches(subscriber.selection, snapshot)) {
           runCallback(() => subscriber.presence(snapshot))
-      for (const topic of subscriber.selection.topics)
+        }
+      }
+      for (const topic of subscriber.selection.topics) {
         if (ended.has(topic)) runCallback(() => subscriber.topicEnded(topic))
+      }
       return true
     },
     remove(subscriber) {
@@ -273,19 +338,19 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       const event = body as Message & Gap
       const isNew = positions.reach(id)
       let isDelivered = false
+
       if (!type.startsWith('repl.')) {
-        reported.deletions?.topics.delete(event.topic)
-        if (!event.end) ended.delete(event.topic)
-        else if (selection.topics.includes(event.topic)) ended.add(event.topic)
-        for (const subscriber of attached.of(event.topic))
-          if ((isNew || !subscriber.shared) && deliver(subscriber, event, id)) isDelivered = true
-      } else if (type === 'repl.topic') dispatchDeletion(event.topic, id)
-      else if (type === 'repl.gap') dispatchGap(event, id)
-      else if (type === 'repl.end') {
+        isDelivered = dispatchMessage(event, id, isNew)
+      } else if (type === 'repl.topic') {
+        dispatchDeletion(event.topic, id)
+      } else if (type === 'repl.gap') {
+        dispatchGap(event, id)
+      } else if (type === 'repl.end') {
         ended.add(event.topic)
         pass(id, true)
-        for (const subscriber of attached.naming('topics', event.topic))
+        for (const subscriber of attached.naming('topics', event.topic)) {
           runCallback(() => subscriber.topicEnded(event.topic))
+        }
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
         if (!snapshot) return false
@@ -295,8 +360,12 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
         if (reported.deletions) reported.deletions.upTo ??= id
         pass(id, true)
         for (const subscriber of unsettled) if (attached.has(subscriber)) markReady(subscriber, id)
-      } else pass(id, false)
-      isReplay ||= type === 'repl.poll'
+      } else {
+        pass(id, false)
+      }
+
+      // The next poll begins with a replay, like any new connection.
+      if (type === 'repl.poll') isReplay = true
       positions.cursor = id
       return isDelivered
     },

@@ -16,7 +16,7 @@ export interface Positions {
   delete(subscriber: Subscriber): void
   /** Gives a subscriber a position of its own. */
   unsettle(subscriber: Subscriber): void
-  /** Lets a subscriber that has got to `id` share the position of the settled ones, if that is the same. */
+  /** Settles a subscriber when the stream is at `id`, unless its position differs from that of the settled ones. */
   settle(subscriber: Subscriber, id: Cursor): void
   /** Moves the settled subscribers to an event. Returns `false` if an earlier connection has brought them that far. */
   reach(id: Cursor): boolean
@@ -33,6 +33,7 @@ export function createPositions(): Positions {
   const unsettled = new Set<Subscriber>()
   const shared: Pick<Subscriber, 'cursor' | 'after'> = {cursor: undefined, after: undefined}
 
+  /** The position of the settled subscribers, if there are any, and those of all others. */
   const distinct = (): (typeof shared)[] => (all.size > unsettled.size ? [shared, ...unsettled] : [...unsettled])
 
   const positions: Positions = {
@@ -50,6 +51,7 @@ export function createPositions(): Positions {
     },
     unsettle(subscriber) {
       if (subscriber.shared !== shared) return
+
       subscriber.cursor = cursorOf(subscriber)
       subscriber.after = shared.after
       subscriber.shared = undefined
@@ -57,6 +59,7 @@ export function createPositions(): Positions {
     },
     settle(subscriber, id) {
       if ((subscriber.after ?? id) !== (shared.after ?? id)) return
+
       subscriber.after = undefined
       subscriber.shared = shared
       unsettled.delete(subscriber)

@@ -13,11 +13,12 @@ export interface Routes extends Iterable<Subscriber> {
   of(topic: string): readonly Subscriber[]
   /** The subscribers that have this name in one list of their selection. */
   naming(list: keyof Selection, name: string): Iterable<Subscriber>
-  /** What all of them select together. */
+  /** The union of the subscribers' selections. */
   selection(): Selection
 }
 
 export function createRoutes(): Routes {
+  /** The subscribers, numbered in the order in which they were added. */
   const ranks = new Map<Subscriber, number>()
   const index = mapLists(() => new Map<string, Set<Subscriber>>())
   const cache = new Map<string, readonly Subscriber[]>()
@@ -37,8 +38,11 @@ export function createRoutes(): Routes {
 
   const find = (topic: string): readonly Subscriber[] => {
     const found = new Set(index.topics.get(topic))
-    for (const [pattern, subscribers] of index.patterns)
-      if (matches(pattern, topic)) for (const subscriber of subscribers) found.add(subscriber)
+    for (const [pattern, subscribers] of index.patterns) {
+      if (!matches(pattern, topic)) continue
+      for (const subscriber of subscribers) found.add(subscriber)
+    }
+
     const inOrder = [...found].sort((one, other) => (ranks.get(one) as number) - (ranks.get(other) as number))
     if (cache.size >= CACHED_TOPICS_MAX) cache.clear()
     cache.set(topic, inOrder)
