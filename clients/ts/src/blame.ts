@@ -12,16 +12,18 @@ export function isObsolete(stream: Stream, refusal: Refusal): boolean {
   return name ? !namesOf(wanted).includes(name) : !covers(wanted, refusal.selection)
 }
 
-/** The suspects that a refusal ends. The others have to try again. */
+/** Returns the subscribers that must end because of a refusal. The stream's other subscribers try again. */
 export function culpritsOf(stream: Stream, refusal: Refusal): Subscriber[] {
   const suspects = suspectsOf(stream)
   const name = rejectedName(refusal)
   if (name) return suspects.filter((each) => namesOf(each.selection).includes(name) && !needsNewerToken(each, refusal))
 
-  // Under a new token, the existing subscribers may be the cause too. A suspect with a cursor has had a stream of its
-  // own, so the merge may be the cause.
-  const isInDoubt =
-    halve(suspects)[1] || stream.replaces.some((replaced) => !isCurrent(replaced) || suspects[0]?.cursor)
+  const haveDifferentRequests = halve(suspects).length > 1
+  // The request may have had a new token, which lacks a permission that an existing subscriber needs.
+  const mayBeDueToToken = !stream.replaces.every(isCurrent)
+  // A suspect with a cursor was accepted on a stream of its own, so only the merged request may be unacceptable.
+  const mayBeDueToMerge = stream.replaces.length > 0 && suspects[0]?.cursor
+  const isInDoubt = haveDifferentRequests || mayBeDueToToken || mayBeDueToMerge
   return isInDoubt && !isClientWide(refusal.error) ? [] : suspects
 }
 
@@ -30,18 +32,19 @@ export function needsNewerToken({generation = -1}: Subscriber, refusal: Refusal)
   return generation >= refusal.generation
 }
 
+/** The subscribers of a stream, and of the streams that it is about to replace. */
 export function subscribersOf(stream: Stream): Subscriber[] {
   return [stream, ...stream.replaces].flatMap(({positions}) => [...positions.all])
 }
 
-/** The subscribers of a rejected stream, without those that a stream which it replaces still serves. */
+/** The subscribers that may have caused a rejection: all except those that a working, older stream still serves. */
 export function suspectsOf(stream: Stream): Subscriber[] {
   return subscribersOf(stream).filter(
     (subscriber) => !stream.replaces.some(({dispatcher}) => dispatcher.has(subscriber)),
   )
 }
 
-/** Subscribers that ask for the same stay together, so there is only one part if all do. */
+/** Splits subscribers into two groups. Those with identical requests stay together, so there may be only one group. */
 export function halve(subscribers: readonly Subscriber[]): Subscriber[][] {
   const byRequest = new Map<string, Subscriber[]>()
   for (const subscriber of subscribers) {
@@ -50,11 +53,16 @@ export function halve(subscribers: readonly Subscriber[]): Subscriber[][] {
     group.push(subscriber)
     byRequest.set(key, group)
   }
+
   const groups = [...byRequest.values()]
-  return [groups.splice(0, groups.length >> 1).flat(), groups.flat()].filter((half) => half.length)
+  const middle = Math.floor(groups.length / 2)
+  return [groups.slice(0, middle).flat(), groups.slice(middle).flat()].filter((half) => half.length > 0)
 }
 
-/** A name that the request didn't have counts as none, or no subscriber would ever be blamed. */
+/**
+ * The topic or pattern that the broker has forbidden. A name that wasn't in the request is ignored, because it would
+ * match no subscriber, and the stream would be retried forever.
+ */
 function rejectedName({error, selection}: Refusal): string | undefined {
   return namesOf(selection).find((name) => name === forbiddenName(error.problem))
 }

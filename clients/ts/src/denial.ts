@@ -7,15 +7,15 @@ const DENIED_AFTER_MS = 30_000
 
 /** Finds out whether a gateway keeps answering all requests with 401 or 403. */
 export interface Denial {
-  /** The client's state while it does. It stays the same object, so that listeners are called once. */
+  /** The client's state during a denial. It stays the same object, so that state listeners are called only once. */
   state?: ConnectionState | undefined
-  /** Records a failed attempt of a stream. Returns the longest wait after which the next one reports a denial in time. */
+  /** Records a failed attempt of a stream. Returns a limit for the backoff, so that a denial isn't reported late. */
   record(diagnosis: Diagnosis | undefined): number
   clear(): void
 }
 
 export function createDenial(clock: Clock): Denial {
-  /** When each address that rejects everything counts as denied. */
+  /** For each address that rejects all requests, the time at which the state becomes `denied`. */
   const deadlines = new Map<string, number>()
 
   const denial: Denial = {
@@ -25,7 +25,9 @@ export function createDenial(clock: Clock): Denial {
         deadlines.set(diagnosis.url, deadline)
         if (clock.now() < deadline) return deadline - clock.now()
         denial.state ??= {kind: 'denied', error: diagnosis.denial, isRetrying: true}
-      } else if (diagnosis) deadlines.delete(diagnosis.url)
+      } else if (diagnosis) {
+        deadlines.delete(diagnosis.url)
+      }
 
       // Without a diagnosis, the application's `token` or `url` has failed.
       if (!diagnosis || !deadlines.size) denial.clear()

@@ -25,33 +25,43 @@ export interface TimeSample {
   readonly roundTripMs: number
 }
 
-/** The call of `subscribe`, as long as the subscriber's stream may still send something older. */
+/** When a subscription starts. A subscriber keeps this for as long as its stream may still send older messages. */
 export interface Start {
   /**
-   * `early`: the stream begins some time before the call. `exact`: it begins at the call. `joined`: it was live with
-   * these topics at the call. `tail`: it begins with the last messages. `since`: it begins at or before a fixed `time`,
-   * which the application has chosen, or from which a tail continues.
+   * How the stream's beginning relates to the call of `subscribe`:
+   * - `early`: the stream begins some time before the call.
+   * - `exact`: it begins at the call.
+   * - `joined`: it was already live with these topics at the call.
+   * - `tail`: it begins with the last messages of each topic.
+   * - `since`: it begins at or before a fixed `time`, which the application has chosen, or from which a tail continues.
    */
   kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
   /** With `since`: whether the stream begins earlier for another subscriber, so that its gaps may not concern this one. */
   beginsEarlier?: boolean
   /** With `since`: a stream that begins at this time or later counts as beginning at `time`. By default, it is `time`. */
   roundedTime?: number
-  /** On the monotonic clock. */
+  /** When `subscribe` was called, on the monotonic clock. */
   readonly calledAt: number
   ageMs(): number
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
   isLate?: boolean
-  /** Messages up to this one are older than the call, even if `time` can't tell. */
+  /**
+   * The newest message that the client knew at the call. Messages up to it are older than the call, whatever `time`
+   * says.
+   */
   readonly newest: Place | undefined
   /** The client's count of publishes at the call. */
   readonly publishes: number
   /** A lower bound for the cluster time of the call, or 0. */
   time: number
-  /** A looser bound, from a response before the call, or 0. It holds even if the device's clock is set afterwards. */
+  /**
+   * A rougher lower bound than `time`, from a response before the call, or 0. Changes of the device's clock don't
+   * affect it.
+   */
   readonly estimate: number
-  /** How much further than the call the next request reaches back, as long as `time` is unknown. */
+  /** How long before the call the next request begins, as long as `time` is unknown. */
   marginMs: number
+  /** How many connections have been opened for this start. */
   connections: number
 }
 
@@ -63,7 +73,9 @@ export interface Start {
 export function createStart({clock, states}: Context, {from, selection}: Subscriber, delayMs = 0): Start | undefined {
   const {last, isWindow, since} = fieldsOf(from)
   const isTail = last !== undefined && !isWindow
-  if ((from !== 'now' && !isTail && !since) || !(selection.topics[0] || selection.patterns[0])) return undefined
+  const dependsOnTime = from === 'now' || isTail || since
+  const hasTopics = selection.topics[0] || selection.patterns[0]
+  if (!dependsOnTime || !hasTopics) return undefined
 
   const calledAt = clock.now() - delayMs
   const elapsedMs = stopwatch(clock)
@@ -74,7 +86,7 @@ export function createStart({clock, states}: Context, {from, selection}: Subscri
     ageMs: () => delayMs + elapsedMs(),
     newest: since ? undefined : states.newest,
     publishes: states.publishes,
-    // A time of 0 counts as unknown.
+    // A `since` of 0 becomes 1, because 0 stands for an unknown time.
     time: since ? +new Date(since) || 1 : 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
     marginMs: Math.min(MARGIN_MS_MIN + 2 * (sample?.roundTripMs ?? Infinity), MARGIN_MS_MAX),
@@ -82,7 +94,7 @@ export function createStart({clock, states}: Context, {from, selection}: Subscri
   }
 }
 
-/** The start at which a stream without a cursor has to begin. A stream of tails has none. */
+/** The earliest of the subscribers' starts, where a stream without a cursor has to begin. Tails don't count. */
 export function earliestStart(subscribers: Iterable<Subscriber>): Start | undefined {
   const starts = [...subscribers].flatMap(({start}) => (start && start.kind !== 'tail' ? start : []))
   return starts.sort((one, other) => (one.kind === 'since' ? one.time - other.time : one.calledAt - other.calledAt))[0]
@@ -106,11 +118,13 @@ export function locateStarts(
 ): boolean {
   const hasMargin = requested && !requested.time
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
-  // Even a tight margin may bring a gap from before the call, so it has to do only if the node doesn't send its time.
-  const isTight =
-    !hasMargin ||
-    (!time && (requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX))
+
+  // Even a small margin may bring a gap from before the call, so it counts as exact only if the node sends no time.
+  const isMarginMinimal =
+    hasMargin && (requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX)
+  const isTight = !hasMargin || (!time && isMarginMinimal)
   const exactUntil = requested && isInTime && isTight ? requested.calledAt + TOLERANCE_MS : -Infinity
+
   for (const subscriber of subscribers) {
     const {start} = subscriber
     if (!start) continue
@@ -119,14 +133,15 @@ export function locateStarts(
       continue
     }
 
-    // A tail that opens promptly is taken as it is. Otherwise a burst just before the call could make it longer.
-    if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === states.publishes)
-      subscriber.start = undefined
+    // A tail that opens promptly is accepted as it is. Restarting it could deliver more messages than were requested.
+    const isPromptTail = start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === states.publishes
+    if (isPromptTail) subscriber.start = undefined
     if (start.kind === 'early' && start.calledAt <= exactUntil) start.kind = 'exact'
     start.connections++
     start.marginMs = roundTripMs + (roundTripMs + TOLERANCE_MS) / 4
     if (!time) continue
-    // A subscriber that has joined a live stream may have called hours ago, which is too long to count back.
+
+    // Derive the cluster time of the call from its age. A `joined` call may be hours old, so clocks may have drifted.
     const lowerBound = start.kind === 'joined' ? 0 : time + clock.now() - receivedAt - start.ageMs()
     const upperBound = time + start.calledAt - receivedAt + roundTripMs
     start.time = Math.floor(Math.max(start.time, lowerBound, start.estimate <= upperBound ? start.estimate : 0))
@@ -135,14 +150,15 @@ export function locateStarts(
 }
 
 /**
- * Decides about a message, or without one, about a gap, which has no time. `restart` means that only the
- * broker can decide, on a stream that begins at the call.
+ * Decides whether a subscriber gets a message or, if none is given, a gap. `restart` means that the client can't tell,
+ * and needs a stream that begins exactly at the call.
  */
 export function classify(
   {kind, time, newest, beginsEarlier}: Start,
   message?: Message,
 ): 'deliver' | 'skip' | 'restart' {
   if (!message) return kind === 'early' || beginsEarlier ? 'restart' : 'deliver'
+
   const isOld = !isNewer(message, newest) || Date.parse(message.createdAt) < time
   // A message from after the call may have pushed another such message out of the tail.
   if (kind === 'tail') return isOld || !time ? 'deliver' : 'restart'
@@ -150,7 +166,7 @@ export function classify(
   return kind === 'early' && !time ? 'restart' : 'deliver'
 }
 
-/** Whether a stream that has got to a message is so far from a start that one which begins there is worth a request. */
+/** Whether a subscriber's start is so far ahead of this message that a new request is cheaper than reading on. */
 export function isFarAhead({start}: Subscriber, message: Message): boolean {
   // Early subscribers move together, while each fixed time needs a request of its own.
   if (start?.beginsEarlier) return Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN
@@ -161,9 +177,11 @@ export function isFarAhead({start}: Subscriber, message: Message): boolean {
 export function rewind(subscriber: Subscriber): void {
   const {start} = subscriber
   subscriber.after = undefined
+
   if (start?.kind === 'tail') {
     start.kind = 'since'
-    // The time of a call is an estimate anyway. But no gap may concern messages that the subscriber has received.
+    // Rounding lets tails with similar times share a stream. A subscriber that has received messages needs its exact
+    // time, or it could get a gap for those messages.
     if (!subscriber.cursor) start.roundedTime = start.time - (start.time % TOLERANCE_MS)
     subscriber.from = {since: new Date(start.time)}
   } else if (start?.kind === 'since') {

@@ -17,11 +17,17 @@ import {earliestStart, locateStarts, positionOf, type Start, type TimeSample} fr
 import type {ConnectionState} from './state.js'
 import {report, type Subscriber} from './subscriber.js'
 
+/** The data of a `repl.move` event. */
+interface MoveEvent {
+  readonly nodes: readonly string[]
+  readonly withinMs: number
+}
+
 /** Callbacks of a stream. */
 export interface StreamOwner {
   /** A connection received its first event, which has not been dispatched yet. */
   opened(stream: Stream): void
-  /** Its state changed, or it needs a replacement. */
+  /** A stream's state has changed, or the stream needs a replacement. */
   changed(): void
   /** A subscriber has to move to a stream that begins at its call of `subscribe`. */
   restart(subscriber: Subscriber): void
@@ -47,23 +53,25 @@ export interface Refusal {
  * connection's topic selection is fixed: to change it without a gap, a second stream is opened and takes over.
  */
 export interface Stream {
-  /** Its subscribers, and its cursor. */
+  /** The stream's subscribers and its cursor. */
   readonly positions: Positions
   readonly dispatcher: Dispatcher
-  /** Where it starts while it has no cursor. */
+  /** Where the stream starts as long as it has no cursor. */
   readonly from: StartPosition
-  /** The streams that it will take over from. */
+  /** The streams whose subscribers this one takes over once it is open. */
   replaces: readonly Stream[]
   state: ConnectionState
   /** The current or last node. */
   url: string
-  /** Whether it still works but needs a replacement. */
+  /** Whether the stream needs a replacement, for example for a new token. It keeps working until then. */
   mustReplace: boolean
-  /** Whether an intermediary keeps rejecting it, while other requests reach the broker. */
+  /** Whether a proxy or firewall keeps rejecting this stream, while other requests reach the broker. */
   isRejected?: boolean | undefined
   /** Preferred nodes for the replacement. */
   nextNodes: readonly string[]
-  /** Whether its first connection has yet to be opened, and a refusal of it would still get a new token. */
+  /**
+   * Whether the stream has no cursor and no request in flight, so that its next request can include a new subscriber.
+   */
   isFresh(): boolean
   /** Time since the last byte arrived. */
   idleMs(): number
@@ -81,8 +89,8 @@ export interface Stream {
 }
 
 /**
- * Starts at the end of the tick, with all subscribers added by then. With `isRenewed`, a missing right gets no new
- * token at first.
+ * Creates a stream, which connects at the end of the tick with all subscribers added by then. `isRenewed` says that the
+ * token was just fetched after a rejection, so that another rejection doesn't fetch one again.
  */
 export function openStream(
   context: Context,
@@ -95,6 +103,7 @@ export function openStream(
   let dispatcher = createDispatcher(owner.restart)
   const abort = new AbortController()
   const {signal} = abort
+
   let connection: Connection | undefined
   /** The start that the connection has asked for, if it has no cursor. */
   let requested: Start | undefined
@@ -107,6 +116,7 @@ export function openStream(
   /** With `tokenFor`: whether the connection selects a topic that no token was requested for. */
   let hasNewTopic = false
   let wantsDetailedGaps = false
+
   let attempts = 0
   /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -118,8 +128,11 @@ export function openStream(
     if (!signal.aborted) owner.changed()
   }
 
-  /** Starts from the oldest resume cursor of all subscribers. The others skip duplicates. */
-  const begin = (): string => {
+  /**
+   * Prepares the next connection, and returns its path. It resumes from the oldest cursor of all subscribers. Those
+   * that are further ahead skip the duplicates.
+   */
+  const prepareConnection = (): string => {
     const sources = [stream, ...stream.replaces]
     const oldest = oldestOf(sources.flatMap(({positions}) => positions.cursors()))
     selection = union(sources.flatMap(({dispatcher}) => dispatcher.wanted()))
@@ -127,8 +140,12 @@ export function openStream(
       ? selection.presence.map((topic) => sources.map(({dispatcher}) => dispatcher.list(topic, oldest)).find(Boolean))
       : []
     dispatcher.begin(selection, oldest, lists)
+
     requested = oldest ? undefined : earliestStart(stream.positions.unsettled)
-    const start = oldest ? {after: oldest} : requested ? positionOf(requested) : from
+    let start = from
+    if (oldest) start = {after: oldest}
+    else if (requested) start = positionOf(requested)
+
     // Older nodes ignore the versions, and send whole lists.
     const versions = lists.some(Boolean) ? `&presenceVersions=${lists.map((list) => list?.version).join('.')}` : ''
 
@@ -139,34 +156,54 @@ export function openStream(
     return streamPath(selection, start, context.user) + versions + gaps
   }
 
-  /** If a loop is not reading, returns a promise that settles when it is. Warns if others wait for it for long. */
-  const watchLoops = (): Promise<unknown> | undefined => {
+  /**
+   * If a `for await` loop has a full queue, returns a promise that settles when it has caught up. Logs a warning if
+   * that stalls other subscriptions for long.
+   */
+  const backPressure = (): Promise<unknown> | undefined => {
     const drained = dispatcher.drained()
     const warn = (): void => context.states.warn(`a slow loop stalls the stream.${SEPARATE_STREAMS}`)
-    if (stream.positions.all.size > 1) void drained?.finally(clock.after(HELD_BACK_MS_MAX, warn))
+    if (drained && stream.positions.all.size > 1) {
+      const cancelWarning = clock.after(HELD_BACK_MS_MAX, warn)
+      void drained.finally(cancelWarning)
+    }
     return drained
   }
 
-  const sink = (markHealthy: () => void, onTokenEnded: () => void): Required<ConnectionSink> => {
+  const createSink = (markHealthy: () => void, onTokenEnded: () => void): Required<ConnectionSink> => {
     const route = {url: stream.url, ...(context.buffering.isPolling && {transport: 'polling' as const})}
     let hasOpened = false
+    /** Whether the request has to be repeated, so that the rest of this response is ignored. */
     let isAbandoned = false
     let sample: TimeSample
     let skippedChars = 0
 
     const countSkipped = (message: Message, chars: number): void => {
-      // Any replacement repeats the messages of one round trip.
+      // The messages of the last round trip don't count, since a new request would repeat as many.
       const isHistory = Date.parse(message.createdAt) < sample.time - sample.roundTripMs - TOLERANCE_MS
       if (isHistory) skippedChars += chars
       if (skippedChars < SKIPPED_CHARS_MAX || signal.aborted) return
+
       skippedChars = 0
       owner.skipAhead(stream, message)
     }
 
+    /** The node asks its clients to move to other nodes or, if it lists none, only to reconnect. */
+    const scheduleMove = ({nodes, withinMs}: MoveEvent): void => {
+      if (nodes.length > 0) context.nodes.avoid(stream.url)
+      cancelMove()
+      // Clients spread over the first third of the time. In the second half, the node closes the remaining streams.
+      cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
+    }
+
     return {
-      response: (received) => (context.states.sample = sample = received),
+      response(received) {
+        sample = received
+        context.states.sample = received
+      },
       event({type, data, id}) {
         if (signal.aborted || isAbandoned) return
+
         // The stream that is being replaced may have delivered the lost messages. It continues while this one asks again.
         if (type === 'repl.gap' && stream.replaces.length > 0 && !wantsDetailedGaps) {
           context.states.expectsGaps = true
@@ -180,24 +217,20 @@ export function openStream(
           context.states.hasMetBroker = true
           if (needs && hasNewTopic) needs.expectsRejection = false
           owner.opened(stream)
+
           isAbandoned = !locateStarts(context, stream.positions.unsettled, sample, requested)
           if (isAbandoned) return stream.reconnect()
           hasOpened = true
           setState({kind: 'catching-up', ...route})
         }
+
         const body = parse(data)
-        // The node asks its clients to move to other nodes, or only to reconnect.
-        if (type === 'repl.move') {
-          const {nodes, withinMs} = body as {nodes: string[]; withinMs: number}
-          if (nodes[0]) context.nodes.avoid(stream.url)
-          cancelMove()
-          // Spread over the first third of the time. In the second half, the node closes the remaining streams.
-          cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
-        }
+        if (type === 'repl.move') scheduleMove(body as MoveEvent)
         if (type === 'repl.ready' && !isLive(stream)) {
           dispatcher.releasePresence()
           setState({kind: 'live', ...route})
         }
+
         const isDelivered = dispatcher.dispatch(type, body, id)
         if (!isDelivered) countSkipped(body as Message, data.length)
         if (type === 'repl.auth') onTokenEnded()
@@ -205,7 +238,7 @@ export function openStream(
       },
       drained() {
         if (hasOpened) markHealthy()
-        return watchLoops()
+        return backPressure()
       },
     }
   }
@@ -215,19 +248,22 @@ export function openStream(
     stream.nextNodes = []
     stream.mustReplace = false
     if (tokens.has(token)) generation = tokens.currentGeneration
-    // The first attempt is already in this state.
+
+    // A new stream is already in the state `connecting`.
     if (attempts > 0 || stream.state.kind !== 'connecting') setState({kind: 'connecting', attempt: attempts})
     attempts++
+
     const startedAt = clock.now()
     let waitMs = 0
-    // The node is not at fault, so its `retry:` doesn't apply.
+    // When a token ends, the stream reconnects without the node's `retry:` delay, unless tokens keep ending at once.
     const onTokenEnded = (): void => {
       if (clock.now() - startedAt < SHORT_LIFE_MS) waitMs = backoffMs(shortLives++)
       else shortLives = 0
       stream.reconnect()
       tokens.invalidate(token)
     }
-    connection = streamOrPoll(context, url, begin(), token, sink(markHealthy, onTokenEnded), signal)
+    const path = prepareConnection()
+    connection = streamOrPoll(context, url, path, token, createSink(markHealthy, onTokenEnded), signal)
 
     // Fetching the next token alongside the attempt saves a round trip.
     hasNewTopic = !!needs && readTopicsOf(selection).some((topic) => !needs.asked.includes(topic))
@@ -249,6 +285,7 @@ export function openStream(
     stream.isRejected = diagnosis?.isRejected
     const ms = Math.min(waitMs, owner.failed(stream, error, diagnosis))
     if (signal.aborted) return
+
     setState({kind: 'offline', retryMs: ms, error})
     return new Promise((resolve) => {
       const cancel = clock.after(ms, resolve)
@@ -261,8 +298,8 @@ export function openStream(
 
   const run = async (): Promise<void> => {
     try {
-      // After a connection is closed here, open the next one, unless the stream is closed.
-      for (; !signal.aborted; isRenewed = false)
+      // `retry` returns when the client itself closes a connection. Unless the stream is closed too, it reconnects.
+      while (!signal.aborted) {
         await retry(context, {
           attempt,
           pause,
@@ -271,6 +308,8 @@ export function openStream(
           signal,
           isRenewed,
         })
+        isRenewed = false
+      }
     } catch (error) {
       if (signal.aborted) return
       if (error instanceof RefusedError) owner.refused(stream, {error, selection, generation})
@@ -296,19 +335,21 @@ export function openStream(
     add(subscriber) {
       stream.positions.add(subscriber)
       if (!isLive(stream)) return
+
       const {start} = subscriber
-      const isHeldBack = !!watchLoops()
+      const isHeldBack = !!backPressure()
       if (dispatcher.add(subscriber)) {
         if (start) start.kind = 'joined'
-        // What waits behind a slow loop may be much older than the call.
+        // Messages that are buffered behind a slow loop may be much older than the call, so filter them by time.
         if (start && isHeldBack) start.time = start.estimate
-        // A tab resumes from there if its hub goes away before the first message.
+        // A shared tab resumes from this cursor if its hub goes away before the first message.
         subscriber.cursor = stream.positions.cursor
         subscriber.ready()
       } else {
         subscriber.after = stream.positions.cursor
-        // Without the cluster time, no other stream would begin closer to the call than a cursor that has just arrived.
-        if (start && !start.estimate && !isHeldBack && stream.idleMs() <= TOLERANCE_MS) start.kind = 'exact'
+        // If the cluster time is unknown, a cursor that has just arrived is the best available mark for the call.
+        const isCursorRecent = !isHeldBack && stream.idleMs() <= TOLERANCE_MS
+        if (start && !start.estimate && isCursorRecent) start.kind = 'exact'
       }
     },
     replace(nextNodes = []) {
@@ -325,6 +366,7 @@ export function openStream(
       const {cursor} = stream.positions
       for (const replaced of stream.replaces) {
         replaced.close()
+
         // The largest dispatcher is kept, so that its subscribers don't have to move.
         let smaller = replaced.dispatcher
         if (smaller.positions.all.size > stream.positions.all.size) [smaller, dispatcher] = [dispatcher, smaller]
@@ -334,6 +376,7 @@ export function openStream(
           stream.positions.add(subscriber)
         }
       }
+
       dispatcher.begin(selection, cursor, lists)
       stream.replaces = []
     },
@@ -347,6 +390,7 @@ export function openStream(
       wake()
     },
   }
+
   queueMicrotask(() => void run())
   return stream
 }

@@ -44,25 +44,29 @@ export function createStreams(
   const streams = new Set<Stream>()
   /** The replacement that is about to take over. */
   let successor: Stream | undefined
-  /** The subscribers of this tick. */
+  /** The subscribers that were added in this tick, and have no stream yet. */
   const added = new Set<Subscriber>()
   /** Subscribers for which there was no stream. They are visited again only after a stream has changed. */
   const waiting = new Set<Subscriber>()
-  /** A subscriber causes only one `skipAhead`, since the merge that follows it replays some history too. */
+  /**
+   * The subscribers that have caused a `skipAhead`. Each may do so only once: the merge that follows replays history
+   * too, and would cause the next.
+   */
   const skippedAhead = new WeakSet<Subscriber>()
+
   let hasStreamChanged = false
   let isScheduled = false
-  /** Callers of `renewed`. */
+  /** The functions that resolve the pending calls of `renewed`. */
   const renewals: ((error?: RefusedError) => void)[] = []
   let states: readonly ConnectionState[] = []
   const denial = createDenial(clock)
-  /** Set while streams are not merged. */
+  /** Set while merging is paused, because an intermediary has rejected the merged stream. */
   let cancelMergePause: (() => void) | undefined
   let cancelHandover: (() => void) | undefined
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
 
-  /** Merges changes within one tick. */
+  /** Schedules one `reconcile` for all changes of this tick. */
   const reconcileSoon = (): void => {
     if (isScheduled) return
     isScheduled = true
@@ -78,20 +82,7 @@ export function createStreams(
     hasStreamChanged = false
     if (successor?.replaces.every(({positions}) => !positions.all.size)) dropSuccessor()
 
-    const live = [...streams].filter(isLive)
-    // Several live streams are merged. A single one is replaced on request, or if its subscribers' topics changed.
-    const replaced = live[1] && !cancelMergePause ? live : live.filter(isOutdated).slice(0, 1)
-    if (replaced[0] && !successor) {
-      successor = openStream(context, owner, 'now', replaced)
-      // The nodes to try first, if the broker asked a stream to move.
-      successor.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
-    }
-    if (live[1] && successor?.state.kind === 'connecting') {
-      cancelHandover ??= clock.after(HANDOVER_MS, freeConnections)
-    } else {
-      cancelHandover?.()
-      cancelHandover = undefined
-    }
+    replaceLiveStreams()
 
     if (all().every(isLive)) denial.clear()
     const before = states
@@ -100,7 +91,27 @@ export function createStreams(
     settleRenewals()
   }
 
-  /** Keeps one live stream. The subscribers of the others resume from their cursors on its next replacement. */
+  /** Merges the live streams if there are several. A single one is replaced on request, or if its topics changed. */
+  const replaceLiveStreams = (): void => {
+    const live = [...streams].filter(isLive)
+    const shouldMerge = live.length > 1 && !cancelMergePause
+    const replaced = shouldMerge ? live : live.filter(isOutdated).slice(0, 1)
+    if (replaced.length > 0 && !successor) {
+      successor = openStream(context, owner, 'now', replaced)
+      // If the broker has asked a stream to move, the nodes that it named are tried first.
+      successor.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
+    }
+
+    // The replacement may be waiting for one of the browser's connections, which the live streams occupy.
+    if (live.length > 1 && successor?.state.kind === 'connecting') {
+      cancelHandover ??= clock.after(HANDOVER_MS, freeConnections)
+    } else {
+      cancelHandover?.()
+      cancelHandover = undefined
+    }
+  }
+
+  /** Closes all live streams but one. Their subscribers resume from their cursors when that one is replaced. */
   const freeConnections = (): void => {
     dropSuccessor()
     const [kept, ...others] = [...streams].filter(isLive)
@@ -123,32 +134,47 @@ export function createStreams(
     const {from, start} = subscriber
     const key = startKey(from)
     const usable = [...streams].filter(({isRejected}) => !isRejected)
-    const same = usable.filter((stream) => startKey(stream.from) === key)
+    const withSameStart = usable.filter((stream) => startKey(stream.from) === key)
     const live = from === 'now' ? usable.filter(isCurrent) : []
-    const connecting = from === 'now' ? same.filter(({positions}) => !positions.cursor) : []
+    const connecting = from === 'now' ? withSameStart.filter(({positions}) => !positions.cursor) : []
+    /**
+     * Whether a stream has received nothing since the call of `subscribe`, so that the subscriber has missed nothing.
+     */
     const isBeforeCall = (stream: Stream): boolean => !start?.isLate || start.ageMs() < stream.idleMs()
-    const stream =
-      live.find(isBeforeCall) ??
-      same.find((stream) => stream.isFresh()) ??
-      connecting.find((stream) => !stream.mustReplace && isBeforeCall(stream) && stream.dispatcher.add(subscriber))
-    // A connecting stream will be live soon. And not every new subscriber can have a stream of its own.
-    const mustWait = connecting[0] || usable.length >= STREAMS_MAX + (live[0] ? 1 : 0)
+
+    let stream = live.find(isBeforeCall) ?? withSameStart.find((candidate) => candidate.isFresh())
+    // A request in flight will do if it happens to select all that the subscriber needs.
+    for (const candidate of connecting) {
+      if (stream || candidate.mustReplace || !isBeforeCall(candidate)) continue
+      const hasJoined = candidate.dispatcher.add(subscriber)
+      if (hasJoined) stream = candidate
+    }
+
     if (start) start.isLate = true
     added.delete(subscriber)
-    if (!stream && mustWait) return void waiting.add(subscriber)
+
+    // No stream is opened if a connecting one will be live soon, or if there are too many.
+    const streamsMax = live.length > 0 ? STREAMS_MAX + 1 : STREAMS_MAX
+    const mustWait = connecting.length > 0 || usable.length >= streamsMax
+    if (!stream && mustWait) {
+      waiting.add(subscriber)
+      return
+    }
+
     waiting.delete(subscriber)
     const chosen = stream ?? openStream(context, owner, from, [])
     streams.add(chosen)
     chosen.add(subscriber)
   }
 
-  /** Closes a stream, and returns the subscribers that no stream serves then. */
+  /** Closes a stream, and returns the subscribers that are left without one. */
   const disband = (stream: Stream): Subscriber[] => {
     const suspects = suspectsOf(stream)
     for (const subscriber of suspects) {
       detach(subscriber)
       subscriber.after ??= stream.positions.cursor
     }
+
     stream.close()
     if (stream === successor) successor = undefined
     streams.delete(stream)
@@ -156,19 +182,22 @@ export function createStreams(
     return suspects
   }
 
-  /** Opens a stream for each group of subscribers, which can't share one. */
+  /** Opens a separate stream for each group of subscribers. */
   const reopen = (from: StartPosition, groups: readonly Subscriber[][], isRenewed?: boolean): void => {
     resumeMerging()
     for (const group of groups) {
-      if (!group[0]) continue
-      // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
-      const {after} = group[0]
+      const [first] = group
+      if (!first) continue
+
+      // With a cursor as its start, the stream isn't offered to new subscribers, whose call may precede that cursor.
+      const {after} = first
       const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
       for (const subscriber of group) stream.add(subscriber)
       streams.add(stream)
     }
   }
 
+  /** Replaces a stream with one for each half of its subscribers. */
   const split = (stream: Stream): void => reopen(stream.from, halve(disband(stream)))
 
   /**
@@ -193,23 +222,28 @@ export function createStreams(
     reopen(stream.from, [ahead, behind])
   }
 
-  /** Narrows down what an intermediary rejects, so that the other subscribers don't wait for it. */
+  /** Bisects a stream that a proxy or firewall rejects, so that only the offending subscribers stay offline. */
   const isolate = (stream: Stream, {status}: UnavailableError): void => {
     const {replaces} = stream
-    // Other errors never end a subscription. If they hit every stream, splitting would only multiply the attempts.
+    // A 401 or an error without a status never ends a subscription, and may hit every stream. Splitting would then only
+    // multiply the attempts, so it needs evidence: another stream that works.
     const willEnd = status && status !== 401
     const hasEvidence = willEnd || all().some((other) => isLive(other) && !replaces.includes(other))
-    if (replaces[0] && suspectsOf(stream)[0]) return split(stream)
-    if (replaces[1]) {
+    const isReplacement = replaces.length > 0
+    if (isReplacement && suspectsOf(stream).length > 0) return split(stream)
+
+    const isMerge = replaces.length > 1
+    if (isMerge) {
       disband(stream)
       cancelMergePause = clock.after(MERGE_PAUSE_MS, resumeMerging)
-      // Their replacements show whether one of them is rejected on its own.
+      // Replacing the streams one by one shows whether any of them is also rejected on its own.
       for (const replaced of replaces) replaced.replace()
       return
     }
-    if (!hasEvidence && (replaces[0] || streams.size > STREAMS_MAX)) return
+
+    if (!hasEvidence && (isReplacement || streams.size > STREAMS_MAX)) return
     promote(stream)
-    if (halve(subscribersOf(stream))[1]) split(stream)
+    if (halve(subscribersOf(stream)).length > 1) split(stream)
   }
 
   const resumeMerging = (): void => {
@@ -221,6 +255,7 @@ export function createStreams(
   /** Lets a stream take over, if it is the replacement. */
   const promote = (stream: Stream): void => {
     if (stream !== successor) return
+
     for (const replaced of stream.replaces) streams.delete(replaced)
     stream.takeOver()
     streams.add(stream)
@@ -242,9 +277,12 @@ export function createStreams(
   const owner: StreamOwner = {
     opened(stream) {
       promote(stream)
+
       // Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored.
       const {cursor, cursors} = stream.positions
-      if (cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))) split(stream)
+      const hasMixedEpochs = cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))
+      if (hasMixedEpochs) split(stream)
+
       wakeIfDenied()
       denial.clear()
     },
@@ -269,28 +307,33 @@ export function createStreams(
       denial.clear()
       if (isObsolete(stream, refusal)) return split(stream)
 
-      if (!suspectsOf(stream)[0]) {
+      if (suspectsOf(stream).length === 0) {
         for (const replaced of stream.replaces) replaced.mustReplace = false
-        // There are no new ones, so the token has lost a right. The old token must not keep it alive.
+        // No subscriber is new, so the new token has lost a permission. The old stream must not keep using the old
+        // token.
         if (error.status === 403) promote(stream)
       }
 
       // The broker names only one forbidden topic. Halving finds any others in few round trips.
       const lost = culpritsOf(stream, refusal)
       const others = disband(stream).filter((subscriber) => !lost.includes(subscriber))
-      if (others[0]) {
-        reopen(stream.from, halve(others), !others.some((subscriber) => needsNewerToken(subscriber, refusal)))
-        if (!lost[0]) return
+      if (others.length > 0) {
+        const isRenewed = !others.some((subscriber) => needsNewerToken(subscriber, refusal))
+        reopen(stream.from, halve(others), isRenewed)
+        if (lost.length === 0) return
       }
 
-      // Too many topics for the broker, which has no code for that, or for the longest URL of a proxy.
-      if (error.message.includes('256 of') || error.status === 414) {
+      // The broker has no error code for its limit on topics. A proxy rejects their long URL with 414.
+      const hasTooManyTopics = error.message.includes('256 of') || error.status === 414
+      if (hasTooManyTopics) {
         error.message += SEPARATE_STREAMS
-        // If streams could not be merged, nobody gets the error, but later subscribers wait for a stream.
+        // A rejected merge ends no subscription, so only this warning explains why later subscribers wait for a stream.
         context.states.warn(error.message)
       }
-      onRefusal(lost, error, !streams.size && !added.size && !waiting.size)
-      if (!lost[0]) settleRenewals(error.code === 'invalid-token' ? error : undefined)
+
+      const isLast = !streams.size && !added.size && !waiting.size
+      onRefusal(lost, error, isLast)
+      if (lost.length === 0) settleRenewals(error.code === 'invalid-token' ? error : undefined)
     },
   }
 
@@ -304,7 +347,7 @@ export function createStreams(
     replace(change) {
       for (const stream of all()) {
         if (change === 'refresh' && (denial.state || waitsForApplication(stream))) stream.wake(false)
-        // A request that is still on its way might be refused for the rights of before.
+        // The previous user's connection is dropped at once. So is a pending request, which has the old permissions.
         if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
         else stream.replace(stream.nextNodes)
       }

@@ -11,26 +11,32 @@ import {onWakeup} from './wakeup.js'
 export interface Transport {
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
-  /** Each resolves when its streams use no outdated token, or with an error if the broker refuses the new one. */
+  /**
+   * Returns a promise for each group of streams. It resolves when none of them uses an outdated token, or with an error
+   * if the broker rejects the new one.
+   */
   renewed(): Promise<ReplError | undefined>[]
   close(): void
 }
 
-/** A page is in the state of its worst stream. */
+/** The priority of states if subscriptions share streams: the client reports the state of its worst stream. */
 const WORST_FIRST: readonly ConnectionState['kind'][] = ['denied', 'offline', 'connecting', 'catching-up', 'live']
 
-/** In a server, somebody is always connecting or catching up, and nobody can sign in after a denial. */
+/**
+ * The priority of states with `streamPerSubscription`. Among a server's many streams, some are always connecting, so
+ * `live` comes first. `denied` is left out, since a server has no user who could sign in.
+ */
 const LIVE_UNLESS_OFFLINE: readonly ConnectionState['kind'][] = ['offline', 'live', 'connecting', 'catching-up']
 
 /**
- * A client's own streams. All subscribers share them, or with `isSeparate`, each has its own. Then there may be
- * thousands, so what happens to one costs nothing for each of the others.
+ * Creates the transport of a client that opens its own streams. With `isSeparate`, each subscriber has its own. There
+ * may be thousands then, so a change to one stream never visits the others.
  */
 export function createTransport(context: Context, isSeparate?: boolean): Transport {
   const {nodes, tokens, states} = context
   const subscribers = new Map<Subscriber, Streams>()
   const order = isSeparate ? LIVE_UNLESS_OFFLINE : WORST_FIRST
-  /** The states of all streams, in that order. The first is the client's. */
+  /** The states of all streams, grouped by priority. The first one is the client's state. */
   const ranked = order.map(() => new Set<ConnectionState>())
   let releaseToken: () => void
   let stopListening: () => void
@@ -40,6 +46,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   const changed = (before: readonly ConnectionState[], now: readonly ConnectionState[]): void => {
     for (const state of before) ranked[order.indexOf(state.kind)]?.delete(state)
     for (const state of now) ranked[order.indexOf(state.kind)]?.add(state)
+
     const [state] = ranked.find((states) => states.size) ?? []
     if (state) states.set(state)
     else if (states.state.kind !== 'denied') states.set({kind: 'idle'})
@@ -55,7 +62,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
     if (isLast && !isSeparate) states.set({kind: 'denied', error})
   }
 
-  /** The network changed, or the page was asleep. */
+  /** Ends all backoffs, because the network has changed or the page was asleep. */
   const wakeUp = (networkChanged: boolean): void => {
     nodes.retryAll()
     tokens.retryAt = 0
@@ -73,6 +80,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
       }
       tokens.recordCall()
       if (tokens.isFetched) subscriber.generation = tokens.generation
+
       const streams = isSeparate ? createStreams(context, changed, refused) : shared
       subscribers.set(subscriber, streams)
       if (isEmpty(subscriber.selection)) subscriber.ready()
@@ -80,8 +88,10 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
     },
     remove(subscriber) {
       subscribers.get(subscriber)?.remove(subscriber)
-      if (!subscribers.delete(subscriber) || subscribers.size) return
-      // At once: a subscriber that is added in this tick may be the next user's.
+      const wasSubscribed = subscribers.delete(subscriber)
+      if (!wasSubscribed || subscribers.size > 0) return
+
+      // Close the streams at once, since a subscriber that is added in this tick may be the next user's.
       shared.close()
       releaseToken()
       stopListening()
@@ -92,8 +102,9 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
       for (const [subscriber] of subscribers) end(subscriber)
     },
   }
+
   tokens.listen((change) => {
-    // Each refusal fetches a token, which must not reopen all other streams. They resume when theirs expires.
+    // One rejected subscription must not reopen all separate streams. Each takes the new token when its own expires.
     if (isSeparate && change === 'token') return
     for (const streams of all()) streams.replace(change)
   })
