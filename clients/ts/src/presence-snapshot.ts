@@ -22,9 +22,9 @@ export interface UserStatus {
 export type PresenceSnapshot = (
   {readonly topic: string; readonly members: ReadonlyMap<string, Member>; readonly off?: boolean} | UserStatus
 ) & {
-  /** Increases with every change in the cluster. */
+  /** The presence version, which increases with every change of presence in the cluster. */
   readonly version: number
-  /** The stream's cursor at that point. */
+  /** The stream's cursor when the snapshot was taken. */
   readonly at: Cursor
 }
 
@@ -56,22 +56,24 @@ export function createPresenceSnapshots(kept: KeptLists = []): PresenceSnapshots
   const known = new Map<string, PresenceSnapshot>()
   for (const list of kept) if (list) known.set(keyOf(list), list)
 
-  const next = (event: PresenceEvent, at: Cursor): PresenceSnapshot | undefined => {
+  const snapshotAfter = (event: PresenceEvent, at: Cursor): PresenceSnapshot | undefined => {
     if ('user' in event) return {...event, at}
     const {topic, version} = event
-    if ('members' in event) return {...event, at, members: new Map(event.members.map((one) => [one.id, one]))}
+    if ('members' in event) return {...event, at, members: new Map(event.members.map((member) => [member.id, member]))}
+
     const before = known.get(keyOf(event))
     // Skip changes that the list already contains. Without a list there is nothing to change.
     if (!before || !('members' in before) || version <= before.version) return undefined
+
     const members = new Map(before.members)
-    for (const one of [...event.joined, ...event.updated]) members.set(one.id, one)
+    for (const member of [...event.joined, ...event.updated]) members.set(member.id, member)
     for (const id of event.left) members.delete(id)
     return {topic, version, at, members}
   }
 
   return {
     apply(event, at) {
-      const snapshot = next(event, at)
+      const snapshot = snapshotAfter(event, at)
       if (snapshot) known.set(keyOf(event), snapshot)
       return snapshot
     },

@@ -47,9 +47,9 @@ export interface PresenceLogChange {
 export function watchTopic(context: SubscriptionContext, topic: string, options: PresenceOptions = {}): Presence {
   let members: ReadonlyMap<string, Member> = new Map()
   let seen: PresenceSnapshot | undefined
-  /** For the iterator: whether there is an unread change, and how to wake it. */
+  /** Whether the members have changed since the iterator last yielded them. */
   let isUnread = false
-  let wake = (): void => {}
+  let wakeIterator = (): void => {}
 
   // Without a handler, an error is reported through the iterator or `ready`.
   const hasCallback = Object.values(options).some((option) => typeof option === 'function')
@@ -59,23 +59,26 @@ export function watchTopic(context: SubscriptionContext, topic: string, options:
     onChange(snapshot) {
       if ('off' in snapshot) context.states.warn(`${topic} has no presence in its settings`)
       if (!('members' in snapshot) || isOutdated(snapshot, seen)) return
+
       const before = seen && members
       seen = snapshot
       members = snapshot.members
       isUnread = true
-      wake()
+      wakeIterator()
+
       options.onChange?.(members)
       if (before) reportChanges(before, members, options)
     },
-    onEnd: () => wake(),
+    onEnd: () => wakeIterator(),
   })
+
   const iterator: AsyncIterator<ReadonlyMap<string, Member>, void> = {
     async next() {
       while (!isUnread) {
         const endReason = subscription.reason()
         if (endReason instanceof Error) throw endReason
         if (endReason) return {done: true, value: undefined}
-        await new Promise<void>((resolve) => (wake = resolve))
+        await new Promise<void>((resolve) => (wakeIterator = resolve))
       }
       isUnread = false
       return {value: members}
@@ -85,6 +88,7 @@ export function watchTopic(context: SubscriptionContext, topic: string, options:
       return {done: true, value: undefined}
     },
   }
+
   return {
     ready: subscription.ready,
     get cursor() {
@@ -113,16 +117,17 @@ export function watchUsers(
       const {user, online, since} = snapshot
       const before = seen.get(user)
       if (isOutdated(snapshot, before)) return
+
       seen.set(user, snapshot)
-      // Each connection repeats the status, with a version that any other user may have raised.
+      // Each connection repeats the status. A higher version proves no change, since all users share the counter.
       if (before?.online !== online || before.since !== since) handler({user, online, ...(since && {since})})
     },
   })
 }
 
 /**
- * The stream may have moved to a node that lags behind and will catch up. Versions start again in a new epoch (after
- * the cluster was rebuilt from a backup or a surviving node).
+ * Whether a snapshot is no newer than the last one, as happens when the stream moves to a lagging node. Versions can be
+ * compared only within an epoch.
  */
 function isOutdated({at, version}: PresenceSnapshot, seen: PresenceSnapshot | undefined): boolean {
   return !!seen && isSameEpoch(seen.at, at) && version <= seen.version
@@ -135,8 +140,8 @@ function reportChanges(
 ): void {
   for (const [id, member] of before) if (!now.has(id)) runCallback(() => onLeave?.(member))
   for (const [id, member] of now) {
-    const was = before.get(id)
-    if (!was || was.since !== member.since) runCallback(() => onJoin?.(member))
-    else if (JSON.stringify(was.data) !== JSON.stringify(member.data)) runCallback(() => onUpdate?.(member))
+    const previous = before.get(id)
+    if (!previous || previous.since !== member.since) runCallback(() => onJoin?.(member))
+    else if (JSON.stringify(previous.data) !== JSON.stringify(member.data)) runCallback(() => onUpdate?.(member))
   }
 }

@@ -6,7 +6,10 @@ import type {Transport} from './transport.js'
 
 let isInHook = false
 
-/** Runs a function in which a hook subscribes. A component that mounts never means to replace another's subscription. */
+/**
+ * Runs a React hook's call of `subscribe`. Such subscriptions are exempt from {@link withResubscription}, because a
+ * component that mounts never means to replace another component's subscription.
+ */
 export function asHook<T>(subscribe: () => T): T {
   isInHook = true
   try {
@@ -24,6 +27,7 @@ export function asHook<T>(subscribe: () => T): T {
 export function withResubscription(transport: Transport, states: StateStore): Pick<Transport, 'add' | 'remove'> {
   const subscribers = new Set<Subscriber>()
   let lastDenial: StateStore['denial']
+  /** The subscriptions that were made since the last denial. */
   let sinceDenial = createRoutes()
 
   const remove = (subscriber: Subscriber): void => {
@@ -36,16 +40,21 @@ export function withResubscription(transport: Transport, states: StateStore): Pi
     transport.add(subscriber)
     if (isInHook || isEmpty(subscriber.selection)) return
     subscribers.add(subscriber)
+
     const {denial} = states
     if (!denial) return
     if (denial !== lastDenial) sinceDenial = createRoutes()
     lastDenial = denial
+
     const addsNothing = covers(sinceDenial.selection(), subscriber.selection)
     sinceDenial.add(subscriber)
     if (addsNothing) return
+
     const repeated = sinceDenial.selection()
-    for (const old of subscribers)
-      if (!sinceDenial.has(old) && covers(repeated, old.selection)) runCallback(() => old.end(denial))
+    for (const old of subscribers) {
+      const isReplaced = !sinceDenial.has(old) && covers(repeated, old.selection)
+      if (isReplaced) runCallback(() => old.end(denial))
+    }
   }
 
   return {add, remove}

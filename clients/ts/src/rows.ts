@@ -1,18 +1,20 @@
 import type {Client} from './client.js'
 import {stopwatch} from './clock.js'
 import {InvalidValueError, RefusedError, type ReplError} from './error.js'
-import {internals} from './internals.js'
+import {contextOf} from './internals.js'
 import type {Message} from './message.js'
 import {abortable, onAbort} from './signal.js'
 import {report, runCallback} from './subscriber.js'
 
-/** How long the first load waits for the subscription, which may be rejected. */
+/** How long the first load waits for the subscription. If that is rejected in time, nothing is loaded. */
 const BROKER_WAIT_MS = 200
 
-/** A broker that stays silent for this long counts as an outage, since a backend may have stopped waiting for it. */
+/**
+ * A subscription that takes this long to open suggests an outage, during which the backend may have dropped changes.
+ */
 const SILENCE_MS_MAX = 3_000
 
-/** A load that takes longer has failed. */
+/** The timeout of the application's `load` function. */
 const LOAD_MS_MAX = 60_000
 
 /** Where the rows of a list come from. */
@@ -84,16 +86,17 @@ export function watchRows<Row>(
   topic: string,
   {load, key = idOf, version, onChange, onLoadError = warn, onError = report}: WatchRowsOptions<Row>,
 ): LiveList {
-  const [context] = internals.get(client.onState) ?? []
+  const context = contextOf(client)
   if (!context) throw new TypeError('watchRows needs a client of createClient or createSharedClient')
+
   const {clock, backoffMs, states, closing} = context
   const watch = new AbortController()
   const {signal} = watch
 
   let rows: Map<string, Row> | undefined
-  /** The only load whose result counts. It stays set during the backoff that follows it. */
+  /** The current load. Results of earlier ones are ignored. It stays set during the backoff before the next load. */
   let loading: AbortController | undefined
-  /** How each row has changed since that load began. */
+  /** How each row has changed since the current load began. */
   const changes = new Map<string, Change<Row>>()
   /** Whether changes may have been missed since the last load began. */
   let isStale = false
@@ -102,7 +105,8 @@ export function watchRows<Row>(
   /** Whether a restored broker is replaying its history, which may be older than the database. */
   let isReplaying = false
 
-  // Drivers load a `bigint` as a string, where a trigger publishes a number.
+  // Keys are compared as strings: a database driver may load a `bigint` as a string, while a trigger publishes a
+  // number.
   const keyOf = (row: Row): string => String(exactKey(row, key))
 
   const isOutdated = ({row, wasDeleted}: Change<Row>, current: Row | undefined): boolean => {
@@ -167,14 +171,14 @@ export function watchRows<Row>(
     }
   }
 
-  /** Runs before the application's callbacks, which may reload or unsubscribe. */
+  /** Schedules another load if one is needed. It must run before the callbacks, which may reload or unsubscribe. */
   const finishLoad = (failures: number): void => {
     cancelTimer()
     if (failures || isStale) cancelTimer = clock.after(backoffMs(failures), () => void startLoad(failures))
     else loading = undefined
   }
 
-  /** Lets a load in progress finish first. Otherwise a list that keeps being invalidated would never show a result. */
+  /** Requests a new load. A load in progress finishes first, or frequent invalidations would never let one complete. */
   const invalidate = (): void => {
     isStale = true
     if (!loading) void startLoad()
@@ -196,7 +200,7 @@ export function watchRows<Row>(
     onError(error)
   }
 
-  // An expired topic says nothing about the rows. If it had changes that were not read, there is a gap.
+  // `onDeleted` isn't needed, since the rows outlive their topic. Unread changes in a deleted topic cause a gap.
   const subscription = client.subscribe(topic, receive, {
     signal,
     onGap({reason}) {
@@ -232,14 +236,15 @@ function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {
   }
 }
 
-/** Throws if the key is a rounded number, or is made of a member that is one. Rows would share it. */
+/** Returns a row's key. Throws if the key contains a number that JavaScript has rounded, since rows could share it. */
 function exactKey<Row>(row: Row, key: (row: Row) => unknown): unknown {
   const id = key(row)
   const members = Object.values(Object(row))
   // A row may have its id twice, as text and as a number.
   const sources = members.includes(id) ? [id] : [id, ...members]
-  if (sources.some((value) => isRoundedIn(String(id), value)))
+  if (sources.some((value) => isRoundedIn(String(id), value))) {
     throw new RangeError(`the id ${id} may be rounded: load and publish ids beyond 2^53 as text`)
+  }
   return id
 }
 

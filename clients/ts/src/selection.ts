@@ -50,8 +50,8 @@ export function fieldsOf(from: StartPosition): StartFields {
 /** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
 export function checkStartOptions(options: {readonly from?: StartPosition}): void {
   const names = /^(after|since|last|tail)$/
-  const wrong =
-    'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
+  const misplaced = !options.from && Object.keys(options).find((name) => names.test(name))
+  const wrong = 'tail' in Object(options.from) ? 'tail' : misplaced
   if (wrong) throw new TypeError(`${wrong}: use {from: {${wrong === 'tail' ? 'last' : wrong}: …}}`)
 }
 
@@ -70,7 +70,7 @@ export function selects({topics, patterns}: Selection, topic: string): boolean {
   return topics.includes(topic) || patterns.some((pattern) => matches(pattern, topic))
 }
 
-/** Whether a selection includes this presence. */
+/** Whether a selection watches the topic or user of a presence snapshot. */
 export function watches({presence, users}: Selection, snapshot: PresenceSnapshot): boolean {
   return 'members' in snapshot ? presence.includes(snapshot.topic) : users.includes(snapshot.user)
 }
@@ -116,11 +116,13 @@ export function streamPath({topics, patterns, presence, users}: Selection, from:
   const {after = from, last, since} = fieldsOf(from)
   const start = last === undefined ? {after: [since ? new Date(since).toJSON() : after]} : {tail: [`${last}`]}
   const query = {topic: topics, match: patterns, presence, user: users, as: user ? [`${user}`] : [], ...start}
-  // One by one, since React Native's `URLSearchParams` takes no list of pairs.
+
+  // Each parameter is encoded separately, since React Native's `URLSearchParams` doesn't accept a list of pairs.
   const fields = Object.entries(query).flatMap(([key, values]) =>
     values.map((value: unknown) => {
-      if (typeof value !== 'string')
+      if (typeof value !== 'string') {
         throw new TypeError(`invalid ${key === 'after' ? 'from' : key}: ${JSON.stringify(value)}`)
+      }
       return new URLSearchParams({[key]: value})
     }),
   )

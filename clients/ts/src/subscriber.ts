@@ -10,35 +10,37 @@ import type {Start} from './start.js'
 export interface Subscriber {
   /** The topics and presence to receive. */
   readonly selection: Selection
-  /** Where it starts. */
+  /** Where the subscription starts. */
   from: StartPosition
-  /** The last cursor it has received by itself. See {@link cursorOf}. */
+  /** The last cursor that this subscriber has received. The shared one may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
-  /** It resumes after this cursor: everything up to here has been delivered. If unset, its stream's cursor applies. */
+  /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
   after: Cursor | undefined
-  /** A message from before its call that its node didn't have yet, so that `after` was moved ahead to it. */
+  /** Set if `after` was moved ahead to this message, which the client knew at the call but a lagging node didn't. */
   newest?: Place
-  /** Set while it shares its position with the other subscribers that are up to date. */
+  /** The common position of the stream's up-to-date subscribers, while this subscriber is one of them. */
   shared?: Pick<Subscriber, 'cursor' | 'after'> | undefined
-  /** Set until its stream has passed the call of `subscribe`. */
+  /** When `subscribe` was called. It is cleared once the stream has passed that moment. */
   start?: Start | undefined
-  /** The generation of the client's token when it began. Only a later token is known to have all of its permissions. */
+  /**
+   * The token generation at the call of `subscribe`. Only later tokens surely have the permissions granted before it.
+   */
   generation?: number
-  /** The deletions that it was told of, or that are older than it. */
+  /** The deletions that must not be reported: the subscriber already knows them, or they precede its start. */
   deletions?: Deletions
   message(message: Message): void
   /** Messages were missed, and can't be replayed. */
   gap(gap: Gap): void
-  /** Receives the presence that it watches: at the start, and after every change. */
+  /** Receives the watched presence at the start, and after every change. */
   presence(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
   /** A topic's final message was published. Called again after each reconnection. */
   topicEnded(topic: string): void
-  /** It is up to date. May be called again after a reconnection. */
+  /** Called when the subscriber has caught up, and possibly again after a reconnection. */
   ready(): void
-  /** It has ended, with an error or because the client was closed. */
+  /** Called when the subscription ends, with an error or because the client was closed. */
   end(error?: ReplError): void
-  /** A promise that settles when it can take more messages, if it can't now. */
+  /** If the subscriber's queue is full, returns a promise that settles when it has space again. */
   drained(): Promise<unknown> | undefined
 }
 
@@ -56,7 +58,7 @@ export function runCallback(callback: () => void): void {
   }
 }
 
-/** Reports an error as uncaught, but only on the console in Node.js: there it would end the process. */
+/** Reports an error as uncaught. In Node.js, where that would end the process, the error is only logged. */
 export function report(error: unknown): void {
   if (!('onerror' in globalThis)) return console.error(error)
   queueMicrotask(() => {

@@ -80,7 +80,7 @@ export interface PresenceWatch extends Pick<Selection, 'presence' | 'users'> {
 }
 
 export interface EndState {
-  /** Why it has ended; `true` if on purpose. */
+  /** Why the subscription has ended: an error, or `true` for a normal end. */
   reason(): ReplError | true | undefined
 }
 
@@ -99,18 +99,23 @@ export function subscribe(
   /** Named topics whose final message was reported. Each connection repeats it. */
   const endedTopics = new Set<string>()
   const join = createJoiner()
+
   /** Unread messages. */
   const queue: Message[] = []
   /** The iterator waits on this for more messages. */
   let arrival: Promise<void> | undefined
-  let wake = (): void => {}
+  let wakeIterator = (): void => {}
   /** The stream waits on this for space in the queue. */
   let space: Promise<void> | undefined
-  let resume = (): void => {}
+  let resumeStream = (): void => {}
   let endReason: ReplError | true | undefined
-  let resolve!: () => void
-  let reject!: (error: ReplError) => void
-  const ready = new Promise<void>((...settle) => ([resolve, reject] = settle))
+
+  let resolveReady!: () => void
+  let rejectReady!: (error: ReplError) => void
+  const ready = new Promise<void>((resolve, reject) => {
+    resolveReady = resolve
+    rejectReady = reject
+  })
   // `ready` may be unused. The error is then reported elsewhere.
   ready.catch(() => {})
 
@@ -127,6 +132,7 @@ export function subscribe(
     message(message) {
       if (endReason) return
       states.received(message)
+
       try {
         const whole = join(message)
         const schema = schemaOf(schemas, message.topic)
@@ -137,11 +143,14 @@ export function subscribe(
         if (!(error instanceof ReplError)) throw error
         onError(error)
       }
+
       endedTopics.delete(message.topic)
       if (message.end) subscriber.topicEnded(message.topic)
-      wake()
+      wakeIterator()
     },
-    presence: (snapshot) => endReason || watch?.onChange(snapshot),
+    presence(snapshot) {
+      if (!endReason) watch?.onChange(snapshot)
+    },
     gap(gap) {
       if (isRollback(gap)) states.newest = undefined
       if (!endReason && !options.ignoreGaps) (options.onGap ?? onGap)(gap)
@@ -155,24 +164,26 @@ export function subscribe(
       if (subscriber.selection.topics.includes(topic)) endedTopics.add(topic)
       options.onEnd?.(topic)
       if (!isOneTopic) return
-      resolve()
+
+      resolveReady()
       close(true)
     },
     ready() {
-      resolve()
+      resolveReady()
       options.onReady?.()
     },
     end(error) {
       if (endReason) return
       close(error ?? true)
-      reject(error ?? new ReplError('closed', 'the client was closed'))
+      rejectReady(error ?? new ReplError('closed', 'the client was closed'))
       // A `for await` loop throws the error itself.
       if (error && (handler || options.onError)) onError(error)
     },
     drained() {
       if (queue.length < UNREAD_MAX || endReason) return undefined
-      // Shared by all streams that wait.
-      return (space ??= new Promise((resolve) => (resume = resolve)))
+      // A stream and its replacement may both wait, so they share the promise.
+      space ??= new Promise((resolve) => (resumeStream = resolve))
+      return space
     },
   }
 
@@ -181,15 +192,16 @@ export function subscribe(
     needs?.open.delete(subscriber.selection)
     transport.remove(subscriber)
     stopListening()
-    wake()
-    resume()
+    wakeIterator()
+    resumeStream()
     watch?.onEnd?.()
   }
+
   const unsubscribe = (): void => {
     if (endReason) return
     queue.length = 0
     close(true)
-    reject(new ReplError('closed', 'unsubscribed'))
+    rejectReady(new ReplError('closed', 'unsubscribed'))
   }
 
   const iterator: AsyncIterator<Message, void> = {
@@ -197,20 +209,24 @@ export function subscribe(
       for (;;) {
         const value = queue.shift()
         if (value) return {value}
+
         space = undefined
-        resume()
+        resumeStream()
         if (endReason) {
+          // An error is thrown only once. After that, the iterator is done.
           const error = endReason
           endReason = true
           if (error !== true) throw error
           return {done: true, value: undefined}
         }
-        await (arrival ??= new Promise((resolve) => {
-          wake = () => {
+
+        arrival ??= new Promise((resolve) => {
+          wakeIterator = () => {
             arrival = undefined
             resolve()
           }
-        }))
+        })
+        await arrival
       }
     },
     async return() {
@@ -219,11 +235,13 @@ export function subscribe(
     },
   }
 
-  // A mistake is thrown at the caller here. Later, it would hit the stream of all subscriptions.
+  // Building the path validates the arguments now. Later, an invalid one would break the stream of all subscriptions.
   streamPath(subscriber.selection, from)
+
   const stopListening = onAbort(signal, unsubscribe)
-  if (signal?.aborted) unsubscribe()
-  else if (states.state.kind === 'closed') {
+  if (signal?.aborted) {
+    unsubscribe()
+  } else if (states.state.kind === 'closed') {
     console.warn(
       "repl: the client is closed. In React, don't close it in the cleanup of an effect: unsubscribing is enough",
     )
@@ -232,6 +250,7 @@ export function subscribe(
     needs?.open.add(subscriber.selection)
     transport.add(subscriber)
   }
+
   return {
     ready,
     get cursor() {
