@@ -2,33 +2,35 @@ import type {Message} from './message.js'
 import {textOf} from './parts.js'
 import {isOfGemini, membersOf} from './progress.js'
 
-/** With a blank line after it, some SDKs would see an event, once there has been an `id`. */
+/** An SSE comment. No blank line follows it, because some SDKs would then see an empty event. */
 const COMMENT = ':\n'
 
 /** Writes the text of one raw stream. */
 export interface Format {
   event(message: Message): string
-  /** Keeps the connection of a route alive. */
+  /** Returns text that readers ignore, which keeps an idle connection open. */
   heartbeat(): string
   error(problem: object): string
 }
 
 /**
- * As `format=raw`, except for Gemini's answers. Google's SDK skips an event that doesn't begin with `data:`, and takes
- * all of the rest for JSON. So they have no ids, and no comment comes before the first event shows whose answer it is.
+ * Formats messages as the broker's `format=raw` does, except for Gemini's responses. Google's SDK skips an event that
+ * doesn't begin with `data:`, and parses the rest of an event as JSON. So Gemini's events get no ids, and no comment is
+ * sent until the first event has shown which provider it is from.
  */
 export function createFormat(): Format {
   let hasIds: boolean | undefined
   return {
     event({id, type, value, end}) {
       if (end && value === null) return ''
+
       const text = textOf(value)
       hasIds ??= !!type || !beginsGemini(text)
       const data = text.replace(/\r\n|\r|\n/g, '\ndata: ')
       return `${type ? `event: ${type}\n` : ''}${hasIds ? `id: ${id}\n` : ''}data: ${data}\n\n`
     },
     heartbeat: () => (hasIds ? COMMENT : '\n'),
-    // Google's SDK skips this event too, but throws on text after the last blank line.
+    // Google's SDK ignores the error event, but throws if text follows the last blank line. The comment makes it fail.
     error: (error) => `event: error\ndata: ${JSON.stringify({error})}\n\n${hasIds ? '' : COMMENT}`,
   }
 }

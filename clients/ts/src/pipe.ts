@@ -1,6 +1,6 @@
 import type {Client} from './client.js'
 import {RefusedError, ReplError} from './error.js'
-import {internals} from './internals.js'
+import {contextOf} from './internals.js'
 import {userChanged} from './request.js'
 import {abortable} from './signal.js'
 import {openSource} from './source.js'
@@ -8,7 +8,7 @@ import {watchUser} from './token.js'
 import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 import {createWriter} from './writer.js'
 
-/** How much of a failure's message the topic's readers get. */
+/** The maximum length of the error message that is published when `pipe` fails. */
 const CAUSE_CHARS_MAX = 1_000
 
 /** Options of {@link pipe}. */
@@ -67,19 +67,23 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   {signal, append, lingerMs}: PipeOptions = {},
 ): Promise<PipeResult> {
   const {pieces, cancel} = openSource(source)
-  const tokens = internals.get(client.onState)?.[0].tokens
+  const tokens = contextOf(client)?.tokens
   const hasUserChanged = tokens && watchUser(tokens)
   const writer = createWriter(client, topic, {hasUserChanged, signal, append, lingerMs})
-  /** It may be a refusal too, but of another topic. */
+  /** The source's own error. It may be a broker's rejection too, and must not be mistaken for one of this writer. */
   let sourceError: unknown
   let isEmpty = true
 
   const copy = async (): Promise<void> => {
     for (;;) {
-      const read = pieces.next().catch((error: unknown) => Promise.reject((sourceError = error)))
+      const read = pieces.next().catch((error: unknown) => {
+        sourceError = error
+        return Promise.reject(error)
+      })
       const next = await abortable(signal, abortable(writer.failed, read))
       if (hasUserChanged?.()) throw userChanged()
       if (next.done) return
+
       isEmpty = false
       const {value, type} = next.value
       await writer.write({value: client.check(topic, value as InputOf<Map, Name>), type})
@@ -89,10 +93,11 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   const ended = (): PipeResult => (writer.hasStored ? {stopped: true} : stoppedFor('already-ended'))
 
   const lost = (): PipeResult => {
-    if (!writer.hasStored)
+    if (!writer.hasStored) {
       console.warn(
         `repl: pipe stored nothing, since ${topic} has another writer's pieces. To continue it, set append: true`,
       )
+    }
     return stoppedFor('lost')
   }
 
@@ -112,12 +117,13 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
     if (code === 'topic-ended') return ended()
     // The next user must not end the previous one's topic.
     if (code === 'user-changed') throw error
-    // If this fails, `endAfterSeconds` tells the readers.
+
+    // If the topic can't be ended now, the broker ends it after its `endAfterSeconds`.
     const refusal = await writer.endAsFailed(causeOf(error)).catch(codeOf)
-    // After `key-forgotten`, or a proxy's refusal of a retry, the pieces that are in its place may be its own.
+    // After `key-forgotten`, or a proxy's rejection of a retry, the conflicting chunks may be this writer's own.
     const isInDoubt = code === 'key-forgotten' || (error instanceof RefusedError && !error.problem['type'])
     if (isTaken(refusal) && !signal?.aborted && !isInDoubt) return lost()
-    // The source publishes to this topic too, and was the first to meet its end.
+    // A source that publishes to this topic itself may have noticed first that the topic has ended.
     if (refusal === 'topic-ended' && codeOf(error) === refusal) return ended()
     throw error
   } finally {
@@ -125,12 +131,12 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   }
 }
 
-/** Equal to `{stopped: true}`, with which programs of version 0.2.0 compare it. */
+/** `reason` is not enumerable, because programs written for version 0.2.0 compare the result with `{stopped: true}`. */
 function stoppedFor(reason: PipeResult['reason']): PipeResult {
   return Object.defineProperty({stopped: true}, 'reason', {value: reason})
 }
 
-/** Whether a refusal says that the topic has another writer's piece in this place. */
+/** Whether an error code means that another writer has stored a different chunk at this position. */
 function isTaken(code: unknown): boolean {
   return code === 'key-reused' || code === 'writer-seq-reused'
 }

@@ -1,12 +1,12 @@
 import {ReplError} from './error.js'
 
-/** What `pipe` publishes as one message, or in parts. */
+/** One chunk of a source. `pipe` publishes it as one message, or in parts if it is too large. */
 export interface Piece {
   readonly value: unknown
   readonly type?: string | undefined
 }
 
-/** What matters in the data of a provider's event. Each member may be anything. */
+/** The properties of an LLM provider's event that `pipe` looks at. They are not validated, and may have any type. */
 export interface Members {
   readonly type?: unknown
   readonly event_type?: unknown
@@ -24,14 +24,14 @@ export interface Members {
   readonly candidates?: readonly (Candidate | null)[] | null
 }
 
-/** One of the answers in a chunk of OpenAI. */
+/** One of the alternative responses in an OpenAI chunk. */
 interface Choice {
   readonly index?: unknown
   readonly finish_reason?: unknown
   readonly delta?: {readonly content?: unknown; readonly tool_calls?: unknown} | null
 }
 
-/** The same of Gemini. */
+/** One of the alternative responses in a Gemini chunk. */
 interface Candidate {
   readonly index?: unknown
   readonly finishReason?: unknown
@@ -40,13 +40,13 @@ interface Candidate {
 
 type Part = Partial<Record<'text' | 'functionCall' | 'functionResponse', unknown>>
 
-/** How far an answer has come. All writers have these rules: see tests/answers. */
+/** Tracks whether an LLM response is complete or has failed. All clients share the test cases in tests/answers. */
 export interface Progress {
   /** Takes the next event, and yields what is to be stored. Throws if the answer has failed. */
   follow(event: Piece, members: Members): Generator<Piece>
-  /** Takes the `[DONE]` that an SDK doesn't yield. */
+  /** Records the end marker `[DONE]`, which SDKs consume without yielding it. */
   markDone(): void
-  /** Throws if the source has reported an error, and not gone on. */
+  /** Throws if the source has reported an error, and has not recovered from it. */
   checkErrors(): void
   /** Whether a known provider's last event is missing. */
   isUnfinished(): boolean
@@ -80,24 +80,25 @@ const FAILURE_REASONS: readonly unknown[] = [
 /** What the AI SDK may send between `start` and its first step. */
 const BEFORE_STEP = /^(data|message|reasoning|source|text|tool)-|^file$/
 
-/** The parts of the AI SDK that show that a model answers. Others also follow an error that ends it. */
+/** The AI SDK's part types that carry the model's output, and so show that it has recovered from an error. */
 export const ANSWERS = /^(text-delta|tool-input-available|tool-call|file)$/
 
 /**
- * A proxy or an SDK may turn a broken connection into one that ends. But the formats of known providers mark where an
- * answer begins and where it is finished.
+ * A proxy or an SDK may make a broken connection look like a normal end. Truncation is therefore detected from the
+ * events with which known providers begin and finish a response.
  */
 export function createProgress(): Progress {
-  /** Whether the events are a provider's, whose errors are final. Those of the AI SDK and of applications need not be. */
+  /** Whether the events come directly from a provider, whose errors are final. Other sources may recover from one. */
   let isProvider = false
+  /** Whether a response or a step has begun, and has not finished. */
   let isOpen = false
-  /** An application's own events may begin with `start` too, so it only counts until one of those comes. */
+  /** Whether the AI SDK's `start` was seen. An unknown event resets this, since applications also use that name. */
   let hasStarted = false
-  /** An error of an unknown source. Only what follows shows whether the source has failed. */
-  let held: Piece | undefined
-  /** Of an error part of the AI SDK, until an answer follows. */
+  /** An error event of an unknown source. It is held back until the next event shows whether the source continues. */
+  let heldError: Piece | undefined
+  /** The error that the AI SDK has reported. It is cleared if more output follows. */
   let cause: unknown
-  /** Choices, by their index. */
+  /** The indexes of the choices that lack a finish reason, and of those that have one. */
   const unfinished = new Set<unknown>()
   const finished = new Set<unknown>()
 
@@ -111,7 +112,7 @@ export function createProgress(): Progress {
 
   const markDone = (): void => {
     isOpen = false
-    // Some providers send no `finish_reason`. One that does owes it for every choice.
+    // Some providers never send a `finish_reason`. But if one choice had a reason, all choices need one.
     if (!finished.size) unfinished.clear()
     finished.clear()
   }
@@ -119,29 +120,31 @@ export function createProgress(): Progress {
   return {
     *follow(event, members) {
       const {value: data, type: name} = event
-      const own = [members.type, members.event_type].find((type) => typeof type === 'string')
-      const type = own ?? name ?? ''
+      const dataType = [members.type, members.event_type].find((type) => typeof type === 'string')
+      const type = dataType ?? name ?? ''
       const choices = choicesOf(members)
       isProvider ||= PROVIDER_BEGINS.test(type) || choices.length > 0
-      const isErrorPart = !isProvider && name !== 'error' && own === 'error' && (isOpen || !!members.errorText)
-      const isError = name === 'error' || (!name && !!members.error) || (isProvider && own === 'error')
+      const isErrorPart = !isProvider && name !== 'error' && dataType === 'error' && (isOpen || !!members.errorText)
+      const isError = name === 'error' || (!name && !!members.error) || (isProvider && dataType === 'error')
 
-      if (held && data === '[DONE]') throw failure(held.value)
-      // The broker reserves that type.
-      if (held) yield held.type === 'error' ? {...held, type: 'source.error'} : held
+      if (heldError && data === '[DONE]') throw failure(heldError.value)
+      // The broker reserves the message type `error`.
+      if (heldError) yield heldError.type === 'error' ? {...heldError, type: 'source.error'} : heldError
       if (isError && isProvider) throw failure(data)
-      held = isError && !isErrorPart ? event : undefined
-      if (held) return
+      heldError = isError && !isErrorPart ? event : undefined
+      if (heldError) return
       yield event
 
       if (type === 'response.failed') throw failure(members.response?.error?.message ?? data)
       const reason = isProvider && reasonsOf(type, members, choices).find(isFailure)
       if (reason) throw failure(endedWith(reason))
-      if (own === 'abort' && (isOpen || hasStarted)) throw failure('the answer was aborted')
+      if (dataType === 'abort' && (isOpen || hasStarted)) throw failure('the answer was aborted')
+
       if (isErrorPart) cause ??= members.errorText || data
-      else if (own === 'finish' && members.finishReason === 'error') cause ??= endedWith('error')
-      else if (ANSWERS.test(own ?? '')) cause = undefined
-      hasStarted = own === 'start' || (hasStarted && BEFORE_STEP.test(type))
+      else if (dataType === 'finish' && members.finishReason === 'error') cause ??= endedWith('error')
+      else if (ANSWERS.test(dataType ?? '')) cause = undefined
+
+      hasStarted = dataType === 'start' || (hasStarted && BEFORE_STEP.test(type))
       if (PROVIDER_BEGINS.test(type) || STEP_BEGINS.test(type)) isOpen = true
       else if (FINISHES.test(type)) isOpen = false
       if (data === '[DONE]') markDone()
@@ -149,7 +152,7 @@ export function createProgress(): Progress {
     },
     markDone,
     checkErrors() {
-      if (held || cause) throw failure(held ? held.value : cause)
+      if (heldError || cause) throw failure(heldError ? heldError.value : cause)
     },
     isUnfinished: () => isOpen || hasStarted || unfinished.size > 0,
   }
@@ -163,7 +166,7 @@ export function membersOf(data: string): Members {
   }
 }
 
-/** Whether it is a chunk of Gemini's `generateContent`. An application may have `candidates` too. */
+/** Whether an event comes from Gemini's `generateContent`. An application's own events may have `candidates` too. */
 export function isOfGemini(members: Members): boolean {
   const isCandidate = ({finishReason, content}: Candidate) =>
     finishReason || content?.role === 'model' || Array.isArray(content?.parts)
@@ -191,12 +194,14 @@ function reasonsOf(type: string, members: Members, choices: readonly Choice[]): 
   return choices.map((choice) => choice.finish_reason)
 }
 
-/** The choices of OpenAI, or Gemini's candidates in their form. */
+/** Returns OpenAI's choices, or Gemini's candidates converted to the same shape. */
 function choicesOf(members: Members): Choice[] {
   // Azure opens an answer with a chunk that has neither a choice nor a model.
   if (members.model === '' && members.choices?.length === 0) return [{}]
+
   const choices = objectsOf(members.choices)
   if (choices.some((choice) => 'delta' in choice || 'finish_reason' in choice)) return choices
+
   if (!isOfGemini(members)) return []
   return objectsOf(members.candidates).map(({index, finishReason, content}) => ({
     index,

@@ -4,7 +4,7 @@ import type {Context} from './context.js'
 import {parse} from './dispatcher.js'
 import {RefusedError, type ReplError} from './error.js'
 import {createFormat, type Format} from './format.js'
-import {internals} from './internals.js'
+import {contextOf} from './internals.js'
 import type {Message} from './message.js'
 import type {StreamEvent} from './parser.js'
 import {createJoiner} from './parts.js'
@@ -12,20 +12,20 @@ import {topicPath} from './publish.js'
 import {retry} from './retry.js'
 import {abortable, sleep} from './signal.js'
 
-/** Unread bytes at which the connection is paused. */
+/** The connection is paused when the response's body has this many unread bytes. */
 const UNREAD_BYTES_MAX = 64 * 1024
 
-/** As a node's, for a route that returns the response from behind compression or nginx, which would hold it back. */
+/** The headers that a node sends. They keep nginx and compression middleware from buffering the response. */
 const HEADERS = {
   'Content-Type': 'text/event-stream',
   'Cache-Control': 'no-store, no-transform',
   'X-Accel-Buffering': 'no',
 }
 
-/** Longest silence of the body. `Bun.serve` closes a response after 10 s, and counts them in steps of 4 s. */
+/** The heartbeat interval. `Bun.serve` closes a response after 10 s of silence, which it measures in steps of 4 s. */
 const HEARTBEAT_MS = 5_000
 
-/** How long a topic may be empty before `watchForWriter` is worth a connection. */
+/** How long a topic may stay empty before `watchForWriter` opens its extra connection. */
 const WRITER_WAIT_MS = 1_000
 
 /** Options of {@link response}. */
@@ -61,15 +61,22 @@ export async function response(
   topic: string,
   {signal, patienceMs = 30_000}: ResponseOptions = {},
 ): Promise<Response> {
-  const [context] = internals.get(client.onState) ?? []
+  const context = contextOf(client)
   if (!context) throw new TypeError('response needs a client of createClient or createSharedClient')
+
   const utf8 = new TextEncoder()
   const format = createFormat()
   const abort = new AbortController()
   let resume = (): void => {}
   let controller!: ReadableStreamDefaultController<Uint8Array>
   const body = new ReadableStream<Uint8Array>(
-    {start: (started) => void (controller = started), pull: () => resume(), cancel: () => abort.abort()},
+    {
+      start(started) {
+        controller = started
+      },
+      pull: () => resume(),
+      cancel: () => abort.abort(),
+    },
     {highWaterMark: UNREAD_BYTES_MAX, size: ({length}) => length},
   )
 
@@ -79,13 +86,18 @@ export async function response(
     const enqueue = (text: string): void => {
       controller.enqueue(utf8.encode(text))
       cancelHeartbeat()
-      cancelHeartbeat = context.clock.after(HEARTBEAT_MS, () => abort.signal.aborted || enqueue(format.heartbeat()))
+      cancelHeartbeat = context.clock.after(HEARTBEAT_MS, () => {
+        if (!abort.signal.aborted) enqueue(format.heartbeat())
+      })
     }
+
     const write: Output['write'] = (text) => {
-      resolve((opened ??= new Response(body, {headers: HEADERS})))
+      opened ??= new Response(body, {headers: HEADERS})
+      resolve(opened)
       enqueue(text)
       return Number(controller.desiredSize) > 0 ? undefined : new Promise((resolve) => (resume = resolve))
     }
+
     const copied = copy(context, topic, patienceMs, {write, format, signal: abort.signal}).catch((error: ReplError) => {
       if (abort.signal.aborted) throw error
       const {status, problem} = error instanceof RefusedError ? error : interrupted(error)
@@ -93,6 +105,7 @@ export async function response(
       if (opened) void write(format.error(json))
       else resolve(new Response(JSON.stringify(json), {status, headers: {'Content-Type': 'application/problem+json'}}))
     })
+
     abortable(signal ?? undefined, copied)
       .then(() => controller.close())
       .catch((reason: unknown) => {
@@ -119,13 +132,15 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
   let failedAt: number | undefined
 
   const attempt = async (url: string, token: string | undefined, markHealthy: () => void): Promise<void> => {
-    /** What the current chunk has brought; `undefined` before the first event. */
+    /** The output for the events of the current chunk. It is `undefined` before the connection's first event. */
     let text: string | undefined
     let failure: RefusedError | undefined
     let stopWatching = (): void => {}
+
     const event = ({type, data, id}: StreamEvent): void => {
       if (hasEnded || failure) return
       text ??= ''
+
       if (!type.startsWith('repl.')) {
         stopWatching()
         const message = parse(data) as Message
@@ -139,37 +154,46 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
         }
         after = id
         hasEnded = !!message.end
-      } else if (type === 'repl.gap' || type === 'repl.end') failure = incomplete('gap', 'Messages are missing.')
-      else if (type === 'repl.topic') failure = incomplete('deleted', 'The topic was deleted.')
-      else if (type === 'repl.move') nodes.avoid(url)
-      else if (type === 'repl.auth') {
+      } else if (type === 'repl.gap' || type === 'repl.end') {
+        failure = incomplete('gap', 'Messages are missing.')
+      } else if (type === 'repl.topic') {
+        failure = incomplete('deleted', 'The topic was deleted.')
+      } else if (type === 'repl.move') {
+        nodes.avoid(url)
+      } else if (type === 'repl.auth') {
         tokens.invalidate(token)
         connection?.close()
       }
     }
+
     const drained = (): Promise<void> | undefined => {
       if (text === undefined || signal.aborted) return undefined
       markHealthy()
       failedAt = undefined
+
       const drained = write(text || format.heartbeat())
       text = ''
       if (failure) throw failure
       if (hasEnded) connection?.close()
       return drained
     }
+
     const path = `${topicPath(topic)}/sse?${new URLSearchParams({after, ...(user && {as: user})})}`
     connection = connect(context, url, path, token, {event, drained})
-    if (after === 'earliest')
+    if (after === 'earliest') {
       stopWatching = watchForWriter(context, url, path, token, () => {
         failure = incomplete('idle', 'Nothing was published.')
         connection?.close()
       })
+    }
+
     await connection.ended.finally(stopWatching)
     if (failure) throw failure
   }
 
   const pause = (ms: number, error: ReplError): Promise<void> => {
-    if (clock.now() + ms - (failedAt ??= clock.now()) > patienceMs) throw error
+    failedAt ??= clock.now()
+    if (clock.now() + ms - failedAt > patienceMs) throw error
     return sleep(clock, ms, signal)
   }
 
@@ -183,7 +207,7 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
     for (;;) {
       await retry(context, {attempt, pause, signal})
       if (hasEnded) return
-      // The token has ended or changed. The next one may be as short-lived.
+      // The token has ended or changed. A short wait prevents a busy loop if the next token ends at once too.
       await sleep(clock, backoffMs(0), signal)
     }
   } finally {
@@ -194,8 +218,8 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
 }
 
 /**
- * Calls `onMissing` if no writer has come within the `endAfterSeconds` of a topic's policy. Only a raw stream learns
- * that, since there is no topic to end. Returns a function that stops it.
+ * Calls `onMissing` if nothing is published within the `endAfterSeconds` of the topic's policy. The topic doesn't exist
+ * then, so it gets no final message, and only a raw stream reports the timeout. Returns a function that stops watching.
  */
 function watchForWriter(
   context: Context,
@@ -210,11 +234,13 @@ function watchForWriter(
     raw?.close()
     raw = undefined
   }
-  /** Only the first counts: the other connection brings everything else. */
+
+  /** Only the first event matters, since the main connection delivers the messages. */
   const event = ({type, data}: StreamEvent): void => {
     if (raw && type === 'error' && data.includes('"reason":"idle"')) onMissing()
     stop()
   }
+
   const cancel = context.clock.after(WRITER_WAIT_MS, () => {
     raw = connect(context, url, `${path}&format=raw`, token, {event, drained: () => undefined})
     raw.ended.catch(() => {})

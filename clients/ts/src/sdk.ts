@@ -1,12 +1,14 @@
 import {ANSWERS, type Members} from './progress.js'
 
-/** An async iterable, with the members by which the streams of SDKs are recognized. They are never imported. */
+/**
+ * An async iterable, with the properties by which the streams of LLM SDKs are recognized without importing the SDKs.
+ */
 export interface Values extends AsyncIterable<unknown> {
-  /** Of OpenAI and Anthropic. */
+  /** The streams of OpenAI's and Anthropic's SDKs have this controller. */
   readonly controller?: AbortController
   /** Ollama's streams have this method, and an `abortController`. */
   abort?(): void
-  /** This and the following are of their helpers named `stream`. */
+  /** This and the following properties belong to the `stream()` helpers of OpenAI and Anthropic. */
   readonly ended?: boolean
   readonly errored?: boolean
   readonly currentMessage?: unknown
@@ -18,27 +20,37 @@ export function isValues(value: unknown): value is Values {
   return Symbol.asyncIterator in Object(value)
 }
 
-/** For an SDK's result that holds a stream, but is none: what to pipe instead. */
+/** If an SDK's result merely contains a stream, returns the expression to pipe instead, for an error message. */
 export function streamIn(result: object): string | undefined {
   if ('toUIMessageStreamResponse' in result) return 'result.toUIMessageStreamResponse()'
   if ('partialObjectStream' in result) return 'result.partialObjectStream'
   if (!('response' in result)) return undefined
+
   const {data, stream} = result as {data?: unknown; stream?: unknown}
-  return isValues(data) ? 'the `data` of withResponse()' : isValues(stream) ? 'result.stream' : undefined
+  if (isValues(data)) return 'the `data` of withResponse()'
+  return isValues(stream) ? 'result.stream' : undefined
 }
 
-/** Whether it is a stream of OpenAI or Anthropic. An application's class may have a `controller` too. */
+/**
+ * Whether the values are a stream of OpenAI's or Anthropic's SDK. An application's class may have a `controller` too.
+ */
 export function hasController(values: Values): boolean {
   return 'controller' in values && ('tee' in values || 'emitted' in values)
 }
 
-/** Closes the connection behind an SDK's stream. `return` does so only at the next value, and with Ollama never. */
+/**
+ * Closes the connection of an SDK's stream. The iterator's `return` waits for the next value, and Ollama's never closes
+ * it.
+ */
 export function abort(values: Values): void {
   if (hasController(values)) values.controller?.abort()
   else if ('abortController' in values) values.abort?.()
 }
 
-/** What may be interpreted of a value. Of an application's own, which may be only some of a provider's, nothing. */
+/**
+ * Returns the properties of a value that show the response's progress. An application's own iterable has none, because
+ * it may pass on only some of a provider's events.
+ */
 export function interpret(values: Values, first: Members, value: Members): Members {
   const isWebStream = 'getReader' in values
   // The AI SDK and Google give each stream an iterator of its own. An application's generator inherits one.
@@ -46,46 +58,58 @@ export function interpret(values: Values, first: Members, value: Members): Membe
   const isOfGoogle = isWebStream ? first.event_type === 'interaction.created' : hasIterator && 'functionCalls' in first
   if (isOfGoogle || hasController(values)) return value
   if (!isWebStream) return {}
+
   const {type, errorText, error, finishReason} = value
-  // The AI SDK's parts, and not an application's objects that it has parsed.
-  if (hasIterator && (first.type === 'start' || first.type === 'start-step'))
-    return {type, finishReason, errorText: errorText ?? error?.message ?? error}
-  // Its `createUIMessageStream` returns a plain stream, which need not finish what it starts.
+  // The AI SDK also streams parsed objects of the application, whose properties mean nothing here.
+  const isPartStream = hasIterator && (first.type === 'start' || first.type === 'start-step')
+  if (isPartStream) return {type, finishReason, errorText: errorText ?? error?.message ?? error}
+
+  // The AI SDK's `createUIMessageStream` returns a plain stream, which may lack a `finish`. Only its errors are tracked.
   const affectsOutcome = typeof type === 'string' && (errorText || type === 'finish' || ANSWERS.test(type))
   return affectsOutcome ? {type, errorText, finishReason} : {}
 }
 
-/** Anthropic's SDK drops the names of events, which are their `type`, and skips events without one. */
+/**
+ * Whether SSE event names must be restored from `type`. Anthropic's SDK drops them, but needs them to read a stream.
+ */
 export function dropsNames(values: Values, first: Members): boolean {
   const isOfAnthropic =
     'finalText' in values || 'rawEvents' in Object(values.constructor) || first.type === 'message_start'
   return hasController(values) && isOfAnthropic
 }
 
-/** A helper drops the events that come before somebody iterates. After its end, an iterator waits for ever. */
+/**
+ * Whether a `stream()` helper has emitted events before the iteration began. Those events are lost, and if the helper
+ * has ended, its iterator would wait forever.
+ */
 export function hasDroppedEvents({ended, currentMessage, currentChatCompletionSnapshot}: Values): boolean {
   return !!(ended || currentMessage || currentChatCompletionSnapshot)
 }
 
-/** OpenAI's `responses.stream()` shows that only by the first event that it yields. */
+/** Whether OpenAI's `responses.stream()` has lost its first events, which only the first yielded event shows. */
 export function beginsLate(values: Values, {type}: Members): boolean {
   return 'finalResponse' in values && type !== 'response.created'
 }
 
-/** A helper's iterator only throws if somebody waits for it at that moment. */
+/**
+ * Rethrows the error of a `stream()` helper, whose iterator throws only if it is being awaited when the error occurs.
+ */
 export async function throwIfFailed(values: Values): Promise<void> {
   if (values.errored) await values.done?.()
 }
 
-/** Anthropic's `messages.stream()` collects the answer in its first event, so readers would get the beginning twice. */
+/**
+ * Empties the content of a `message_start` event. Anthropic's `messages.stream()` keeps appending to that object, so
+ * readers would get the beginning of the response twice.
+ */
 export function withoutLaterContent(values: Values, event: unknown): unknown {
   const {type, message} = Object(event) as {type?: unknown; message?: object}
   return 'finalMessage' in values && type === 'message_start' ? {type, message: {...message, content: []}} : event
 }
 
 /**
- * SDKs don't yield `[DONE]`. It is assumed after a step of the AI SDK (`sendFinish: false`), after OpenAI's usage, and
- * after a chunk that has no `finish_reason`, not even `null`.
+ * Whether a response may end with this value, since SDKs don't yield `[DONE]`. That holds for a step of the AI SDK
+ * (`sendFinish: false`), OpenAI's usage, and a chunk that has no `finish_reason`, not even `null`.
  */
 export function mayBeLast({type, choices, usage}: Members): boolean {
   if (!Array.isArray(choices)) return type === 'finish-step'

@@ -2,7 +2,7 @@ import {createParser} from './parser.js'
 import {createProgress, failure, membersOf, type Members, type Piece} from './progress.js'
 import * as sdk from './sdk.js'
 
-/** The pieces of an answer. They throw unless it is whole. `cancel` may be called while they wait. */
+/** The chunks of an LLM response. The iterator throws if the response is incomplete. `cancel` may interrupt a read. */
 export interface Source {
   readonly pieces: AsyncIterator<Piece>
   cancel(): Promise<unknown>
@@ -11,22 +11,23 @@ export interface Source {
 const UNFINISHED = "stops before the provider's last event"
 const LATE = "the stream's first events are gone: pipe the result of stream() before any await"
 
-/** How much of a text that is no event an error quotes. */
+/** How much stray text (text outside of any event) an error message quotes. */
 const QUOTED_CHARS_MAX = 1_000
 
-/** Comments, blanks, and known fields with a value that is ignored. */
+/** Matches lines that are not stray text: comments, blank lines, and `id` or `retry` fields with an invalid value. */
 const HARMLESS_LINE = /^(:|\s*$|(id|retry)(:|$))/
 
-/** The standard lets a stream have fields that readers don't know. */
+/** Matches an unknown SSE field, which the standard allows. */
 const FIELD = /^[\w-]+[:\n]/
 
-/** Ollama's own API sends lines of JSON, each with this member. */
+/** Recognizes Ollama's native API, which sends lines of JSON with a `done` property instead of events. */
 const OLLAMA_LINE = /"done":\s*(true|false)/
 
 /** Reads a `Response` or an async iterable, or a promise of one. Anything else fails at the first piece. */
 export function openSource(given: unknown): Source {
-  // Not after a tick: the helpers of SDKs drop the events that come before somebody iterates.
+  // An iterable is opened synchronously, because SDK helpers drop the events that precede the iteration.
   if (sdk.isValues(given)) return fromValues(given)
+
   const source = Promise.resolve(given).then((value): Source => {
     const opened = openStream(value)
     if (opened) return opened
@@ -36,11 +37,14 @@ export function openSource(given: unknown): Source {
   return {pieces: {next: async () => (await source).pieces.next()}, cancel: async () => (await source).cancel()}
 }
 
-/** Opens a value that is a stream, and refuses one that holds a stream. Their JSON is no answer. */
+/**
+ * Opens a value if it is a stream. Throws for bytes or a wrapper of a stream, which would be published as useless JSON.
+ */
 function openStream(value: unknown): Source | undefined {
   const members = Object(value) as object
   if (sdk.isValues(value)) return fromValues(value)
   if ('ok' in members && 'bodyUsed' in members) return fromResponse(value as Response)
+
   if (ArrayBuffer.isView(value)) throw new TypeError('pipe got bytes: pass the Response, not its body')
   const stream = sdk.streamIn(members)
   if (stream) throw new TypeError(`pipe takes ${stream}`)
@@ -60,29 +64,41 @@ function fromValues(values: sdk.Values): Source {
       await sdk.throwIfFailed(values)
       throw failure(LATE)
     }
+
     const progress = createProgress()
     let first: Members | undefined
     let last: Members = {}
-    for (let next; !(next = await iterator.next()).done;) {
+    for (;;) {
+      const next = await iterator.next()
+      if (next.done) break
+
       inner = openStream(next.value)
       if (inner) {
-        for (let piece; !(piece = await inner.pieces.next()).done;) yield piece.value
+        for (;;) {
+          const piece = await inner.pieces.next()
+          if (piece.done) break
+          yield piece.value
+        }
         continue
       }
+
       const value = controller ? sdk.withoutLaterContent(values, next.value) : next.value
       first ??= Object(value) as Members
       if (controller && sdk.beginsLate(values, first)) throw failure(LATE)
+
       last = sdk.interpret(values, first, Object(value) as Members)
       // OpenAI's SDK yields the `error` event of the Responses API, and doesn't throw.
       if (controller && last.type === 'error') throw failure(last.message ?? value)
       const type = typeof last.type === 'string' && sdk.dropsNames(values, first) ? last.type : undefined
       yield* progress.follow({value, type}, last)
     }
+
     isDone = true
     if (controller) await sdk.throwIfFailed(values)
-    // These SDKs end quietly when they are aborted.
+    // The streams of OpenAI and Anthropic end without an error when they are aborted.
     const isAborted = controller?.signal.aborted
     if (isAborted && !first) throw failure('the answer was aborted')
+
     if (sdk.mayBeLast(last) && !isAborted) progress.markDone()
     progress.checkErrors()
     const advice = last.choices ? ': if the provider never sends a finish_reason, pipe asResponse()' : ''
@@ -90,10 +106,11 @@ function fromValues(values: sdk.Values): Source {
   }
 
   const cancel = async (): Promise<unknown> => {
-    // A branch of an SDK's `tee()` has no `return`, and its controller is the other branch's too.
-    const isOurs = !isDone && !!iterator.return
-    if (isOurs) sdk.abort(values)
-    return Promise.all([inner?.cancel(), isOurs && iterator.return?.()])
+    // A branch of an SDK's `tee()`, which has no `return`, must not be aborted: it shares its controller with the
+    // other.
+    const mayAbort = !isDone && !!iterator.return
+    if (mayAbort) sdk.abort(values)
+    return Promise.all([inner?.cancel(), mayAbort && iterator.return?.()])
   }
   return {pieces: read(), cancel}
 }
@@ -105,7 +122,8 @@ function fromResponse({ok, status, body, bodyUsed}: Response): Source {
     // The body is not quoted: a provider's refusal may contain a part of the API key.
     if (!ok) throw failure(`the response has the status ${status}`)
     if (bodyUsed) throw failure('the response was already read')
-    /** Each with the text before it that is no event. */
+
+    /** The parsed events, each with the stray text that preceded it. */
     const events: {type: string; data: string; stray: string}[] = []
     let stray = ''
     const parse = createParser({
@@ -120,18 +138,22 @@ function fromResponse({ok, status, body, bodyUsed}: Response): Source {
     })
     const progress = createProgress()
     let isEmpty = true
-    for (let chunk; (chunk = (await reader?.read())?.value);) {
+    for (;;) {
+      const chunk = (await reader?.read())?.value
+      if (!chunk) break
+
       parse(chunk)
       for (const {type, data, stray} of events.splice(0)) {
-        if (stray && !FIELD.test(stray)) throw noEvent(stray)
+        if (stray && !FIELD.test(stray)) throw strayTextError(stray)
         isEmpty = false
         yield* progress.follow({value: data, type: type === 'message' ? undefined : type}, membersOf(data))
       }
     }
-    // This ends the last line. The empty event only comes out unchanged if the parser holds no part of another.
+
+    // Flush the parser with an empty event. It comes out unchanged only if the response didn't stop within an event.
     parse(new TextEncoder().encode(' \ndata\n\n'))
     const [rest] = events
-    if (rest?.stray) throw isEmpty ? notEventStream(rest.stray) : noEvent(rest.stray)
+    if (rest?.stray) throw isEmpty ? notEventStream(rest.stray) : strayTextError(rest.stray)
     progress.checkErrors()
     if (rest?.data !== '' || rest.type !== 'message') throw failure('the response stops within an event')
     if (progress.isUnfinished()) throw failure(`the response ${UNFINISHED}`)
@@ -147,7 +169,7 @@ function notEventStream(text: string): Error {
   return failure(`the response has no events: use ${advice}`)
 }
 
-/** Gemini reports an error as a JSON document outside of any event, and proxies as a page. */
-function noEvent(text: string): Error {
+/** The error for stray text. Gemini reports errors as JSON outside of any event, and proxies insert error pages. */
+function strayTextError(text: string): Error {
   return failure(`the response has text that is no event: ${text.trim()}`)
 }

@@ -11,22 +11,23 @@ import type {Outgoing} from './queue.js'
 /** How long pieces are collected for a batch. Without it, nearly every token of a model takes a request. */
 const LINGER_MS = 30
 
-/** How long a writer that has failed tries to say so. */
+/** The retry timeout for the final message that reports a failure. */
 const FAILURE_PATIENCE_MS = 30_000
 
-/** How much may wait to be stored before the source has to. */
+/** After this much text, the writer stops reading its source until the backlog is stored. */
 const BACKLOG_CHARS_MAX = 1_048_576
 
 /**
- * Stores the pieces of one answer, each only after all before it. Its key and its `writerSeq` say its place. So of
- * several writers, one that differs from the topic is refused before it has stored anything different.
+ * Stores the chunks of one LLM response in order. Each message's key and `writerSeq` state its position in the
+ * response. If several writers compete for a topic, the broker therefore rejects the first chunk that differs from a
+ * stored one.
  */
 export interface Writer {
   /** Aborts when a message has failed. `flush` then says why. */
   readonly failed: AbortSignal
-  /** Whether a message was new to the topic. */
+  /** Whether this writer has stored any message that the topic didn't have yet. */
   readonly hasStored: boolean
-  /** Resolves when it can take the next piece. */
+  /** Queues a chunk, and resolves when the writer is ready for the next. */
   write(piece: Piece): Promise<void>
   flush(): Promise<void>
   end(): Promise<void>
@@ -36,7 +37,7 @@ export interface Writer {
 export interface WriterOptions {
   readonly hasUserChanged: (() => boolean) | undefined
   readonly signal: AbortSignal | undefined
-  /** Whether its messages claim no place, and so never meet another writer's. */
+  /** Whether messages are sent without a position, so that they never conflict with another writer's. */
   readonly append: boolean | undefined
   readonly lingerMs: number | undefined
 }
@@ -56,7 +57,7 @@ export function createWriter(
   const backlog: Entry[] = []
   /** Pending while the backlog is being stored. After a failure it stays rejected. */
   let storing: Promise<void> | undefined
-  /** Resolves when the oldest piece that is not sent has waited long enough for others. */
+  /** Resolves when the oldest unsent chunk has waited for `lingerMs`. */
   let lingering: Promise<void> | undefined
   let stopLingering = (): void => {}
   let pieces = 0
@@ -68,9 +69,9 @@ export function createWriter(
 
   const nextKey = (): string => `${prefix}-${pieces + 1}`
 
-  /** Takes the first message from the backlog. Returns whether it follows the one before. */
+  /** Removes the first message from the backlog. Returns `false` if the topic's sequence numbers have started again. */
   const acknowledge = ({seq, repeated}: Acknowledgement): boolean => {
-    // An inbox doesn't show its `seq`.
+    // The acknowledgements of an inbox hide their `seq`.
     const follows = !seq || seq > lastSeq
     hasEnded = !!backlog.shift()?.end
     hasStored ||= !repeated
@@ -82,7 +83,9 @@ export function createWriter(
   /** Replaces the first message with its parts, if it was refused for its size. Only the node knows its limit. */
   const splitFirst = (error: unknown): void => {
     const [first] = backlog
-    if (!(error instanceof RefusedError && error.status === 413) || !first || first.isPart || first.end) throw error
+    const isTooLarge = error instanceof RefusedError && error.status === 413
+    if (!isTooLarge || !first || first.isPart || first.end) throw error
+
     const {value, type} = JSON.parse(first.json) as Piece
     const parts = split(value, Number(error.problem['maxBytes'] ?? Infinity)).map((part, n) => ({
       json: messageJson({...part, type}),
@@ -90,8 +93,10 @@ export function createWriter(
       isPart: true,
     }))
     // A single part would be no smaller.
-    if (!parts[1]) throw error
-    for (const entry of [...parts, ...backlog.splice(0).slice(1)]) backlog.push(entry)
+    if (parts.length < 2) throw error
+
+    const later = backlog.splice(0).slice(1)
+    for (const entry of [...parts, ...later]) backlog.push(entry)
   }
 
   /** Sends what is in the backlog now, up to the first message that fails. */
@@ -102,9 +107,16 @@ export function createWriter(
       return queue.add({json, key, end, writerSeq, hasUserChanged}).result
     })
     const settled = await Promise.allSettled(results)
-    const follow = settled.flatMap((result) => (result.status === 'fulfilled' ? acknowledge(result.value) : []))
-    // A publish may create a deleted topic anew.
-    if (follow.includes(false)) throw new ReplError('topic-deleted', 'the first pieces were deleted')
+
+    // If the topic was deleted meanwhile, a publish may have created it again.
+    let wasRecreated = false
+    for (const result of settled) {
+      if (result.status === 'rejected') continue
+      const follows = acknowledge(result.value)
+      if (!follows) wasRecreated = true
+    }
+    if (wasRecreated) throw new ReplError('topic-deleted', 'the first pieces were deleted')
+
     const failed = settled.find((result) => result.status === 'rejected')
     if (failed) splitFirst(failed.reason)
   }
@@ -112,11 +124,14 @@ export function createWriter(
   const linger = (): Promise<void> =>
     new Promise((resolve) => {
       const timer = setTimeout(resolve, lingerMs)
-      stopLingering = () => resolve(clearTimeout(timer))
+      stopLingering = () => {
+        clearTimeout(timer)
+        resolve()
+      }
     })
 
   const storeSoon = async (): Promise<void> => {
-    while (backlog[0]) {
+    while (backlog.length > 0) {
       await lingering
       lingering = undefined
       await send(signal ? {signal} : {})
@@ -130,7 +145,7 @@ export function createWriter(
     await storing
   }
 
-  /** In place of the messages that were refused, if any. */
+  /** Sends the final message. If messages were rejected, it takes the position of the first of them. */
   const end = (message: {value: unknown; headers?: object}, options: PublisherOptions): Promise<void> => {
     const [refused] = backlog.splice(0)
     backlog.push({json: messageJson({...message, end: true}), key: refused?.key ?? nextKey(), end: true})
@@ -144,28 +159,40 @@ export function createWriter(
     },
     async write({value, type}) {
       const json = messageJson({value, type})
-      if (json.length > MESSAGE_BYTES_MAX && new TextEncoder().encode(textOf(value)).length > EVENT_CHARS_MAX)
-        throw new RangeError('an event is too large: the limit is 16 MiB')
+      const isTooLarge =
+        json.length > MESSAGE_BYTES_MAX && new TextEncoder().encode(textOf(value)).length > EVENT_CHARS_MAX
+      if (isTooLarge) throw new RangeError('an event is too large: the limit is 16 MiB')
+
       backlog.push({json, key: nextKey()})
       lingering ??= linger()
-      if (!storing) (storing = storeSoon()).catch(() => failure.abort())
+      if (!storing) {
+        storing = storeSoon()
+        storing.catch(() => failure.abort())
+      }
+
+      // A fast source has to wait for the broker now and then, so that the backlog stays bounded.
+      pieces++
       charsSinceFlush += json.length
-      // Back-pressure.
-      if (++pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) await flush()
+      if (pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) await flush()
     },
     flush,
-    end: () => (storing = end({value: null}, {})),
+    end() {
+      storing = end({value: null}, {})
+      return storing
+    },
     async endAsFailed(cause) {
       const options = {patienceMs: FAILURE_PATIENCE_MS}
       await flush().catch(() => {})
+
       try {
-        // Messages may be stored, even if their retry was refused. Only sending them again shows which place is next.
-        while (backlog[0]) await send(options)
+        // A message may be stored although its retry was rejected. Only sending it again reveals the next position.
+        while (backlog.length > 0) await send(options)
       } catch (error) {
         if (!(error instanceof RefusedError)) throw error
-        // The broker's refusal of a token says nothing about the place. A firewall's 403 is about the piece.
+        // If the token is rejected, the position stays unknown. A firewall's 403 concerns only that chunk's content.
         if (error.status === 401 || (error.status === 403 && error.problem['type'])) throw error
       }
+
       if (!hasEnded) await end({value: cause, headers: {'repl.end': 'failed'}}, options)
     },
   }
