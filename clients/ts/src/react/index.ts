@@ -30,7 +30,7 @@ import type {
   ValueOf,
   TopicSelection,
 } from '../index.js'
-import {internals} from '../internals.js'
+import {contextOf} from '../internals.js'
 import {createMessageStore} from './message-store.js'
 import {createPresenceStore} from './presence-store.js'
 import {createForwardingList, createRecentList, createLatestPerTopicList} from './message-list.js'
@@ -80,15 +80,16 @@ export function useNow(everyMs = 1_000): number {
     const timer = setInterval(() => setNow(client.now()), everyMs)
     return () => clearInterval(timer)
   }, [client, everyMs])
+
   return useSyncExternalStore(
-    unchanging,
-    // Only a browser asks: Next.js doesn't prerender a component that reads the clock.
+    subscribeToNothing,
+    // Only the browser's snapshot reads the clock, because Next.js doesn't prerender a component that does.
     () => now ?? (first.current ??= client.now()),
     () => 0,
   )
 }
 
-const unchanging = () => (): void => {}
+const subscribeToNothing = () => (): void => {}
 
 /** Options of {@link useTopic}. */
 export interface TopicOptions extends Pick<
@@ -135,8 +136,9 @@ export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<M
 
   // A caller who has chosen a start but no limit may expect every message since then.
   const onDrop = (): void => {
-    if (options.from && options.keep === undefined)
-      internals.get(client.onState)?.[0].states.warn(`useTopic drops the oldest messages of ${topic}: set \`keep\``)
+    if (options.from && options.keep === undefined) {
+      contextOf(client)?.states.warn(`useTopic drops the oldest messages of ${topic}: set \`keep\``)
+    }
   }
 
   const [view, store] = useStore(client as Client, topic, `${keep} ${useStartKey(from)}`, () =>
@@ -144,6 +146,7 @@ export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<M
   )
   // Callbacks may be new on each render; use the latest.
   useEffect(() => store.setOptions(options))
+
   const publish = useCallback((value: InputOf<Map, Name>) => client.publish(topic, value), [client, topic])
   return {...view, publish} as TopicView<MessageOf<Map, Name>, InputOf<Map, Name>>
 }
@@ -227,12 +230,14 @@ export function useTopics(
     createMessageStore(client, topics, from, createLatestPerTopicList(initial, version), true),
   )
   useEffect(() => store.setOptions(options))
+
   return useMemo(() => {
     let byTopic: ReadonlyMap<string, unknown> | undefined
     return {
       ...view,
       get byTopic() {
-        return (byTopic ??= new Map(view.messages.map((message) => [message.topic, message])))
+        byTopic ??= new Map(view.messages.map((message) => [message.topic, message]))
+        return byTopic
       },
     }
   }, [view])
@@ -336,5 +341,6 @@ export interface PresenceView<Data = unknown> {
  */
 export function usePresence<Data = unknown>(topic: string): PresenceView<Data> {
   const client = useClient()
-  return useStore(client, topic, '', () => createPresenceStore(client, topic))[0] as PresenceView<Data>
+  const [view] = useStore(client, topic, '', () => createPresenceStore(client, topic))
+  return view as PresenceView<Data>
 }

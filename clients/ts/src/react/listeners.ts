@@ -2,11 +2,11 @@ import {asHook} from '../resubscription.js'
 
 /** A store's React subscribers. The upstream subscription stays open while there is at least one. */
 export interface Listeners {
-  /** For `useSyncExternalStore`. */
+  /** Adds a listener, as `useSyncExternalStore` expects. Returns a function that removes it. */
   subscribe(onChange: () => void): () => void
   /** Replaces the upstream subscription. */
   reopen(): void
-  /** Renders once for all changes of a tick. */
+  /** Notifies the listeners, once for all changes of a tick. */
   changed(): void
 }
 
@@ -14,10 +14,12 @@ export function createListeners(open: () => {unsubscribe(): void}): Listeners {
   const callbacks = new Set<() => void>()
   let upstream: {unsubscribe(): void} | undefined
   let isNotified = true
+
   return {
     subscribe(onChange) {
       callbacks.add(onChange)
       upstream ??= asHook(open)
+
       return () => {
         callbacks.delete(onChange)
         if (callbacks.size > 0) return
@@ -26,7 +28,7 @@ export function createListeners(open: () => {unsubscribe(): void}): Listeners {
       }
     },
     reopen() {
-      // In this order, the client doesn't become idle, which would discard its token.
+      // Subscribe before unsubscribing, so that the client doesn't become idle and discard its token.
       const previous = upstream
       upstream = asHook(open)
       previous?.unsubscribe()

@@ -14,11 +14,11 @@ export interface MessageList {
   delete(topic: string): void
   /** Goes back to the initial values, if any. A list that keeps no messages doesn't have this method. */
   clear?(): void
-  /** Immutable, and the same until something changes. */
+  /** Returns an immutable array, which keeps its identity until the list changes. */
   list(): readonly Row[]
 }
 
-/** Hands each message on, and stays empty. */
+/** A list that stays empty, and passes each message to a callback. */
 export function createForwardingList(add: (message: Message) => void): MessageList {
   const empty: readonly Row[] = []
   return {add, delete() {}, list: () => empty}
@@ -30,7 +30,8 @@ export function createRecentList(keep: number, onDrop?: () => void): MessageList
   let copy: readonly Message[] | undefined
   return {
     add(message) {
-      if (messages.push(message) > keep) {
+      messages.push(message)
+      if (messages.length > keep) {
         messages.shift()
         onDrop?.()
       }
@@ -46,8 +47,8 @@ export function createRecentList(keep: number, onDrop?: () => void): MessageList
 }
 
 /**
- * The latest message of each topic, by the topic's name. A change costs a lookup; `list` copies once for all changes
- * since the last call, and compares only the names that have changed.
+ * The latest message of each topic, sorted by the topic's name. Changes take constant time, and `list` merges them into
+ * the sorted array in one pass.
  */
 export function createLatestPerTopicList(initial: Iterable<Row>, version?: VersionOf): MessageList {
   const rows = new Map<string, Row>()
@@ -90,6 +91,7 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
     },
     list() {
       if (!changed.size) return sorted
+
       const next: Row[] = []
       let at = 0
       for (const topic of [...changed].sort()) {
@@ -100,13 +102,15 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
         if (row) next.push(row)
       }
       while (at < sorted.length) next.push(sorted[at++] as Row)
+
       changed.clear()
-      return (sorted = next)
+      sorted = next
+      return sorted
     },
   }
 }
 
-/** The index of a topic in a sorted list, not before `low`. */
+/** Finds by binary search, starting at `low`, the index at which a topic is or belongs in a sorted list. */
 function find(sorted: readonly Row[], topic: string, low: number): number {
   let high = sorted.length
   while (low < high) {

@@ -34,12 +34,15 @@ export function createMessageStore(
   let options: SubscribeOptions = {}
   let subscription: Subscription | undefined
   let cursor: Cursor | undefined
+
   const first: View = {messages: shown.list(), isReady: false, gap: undefined, hasEnded: false}
   let view = first
-  /** Shown instead: a user who may not read a topic any more doesn't see its messages. */
+  /** The empty view that replaces `view` after a rejection, so that a user who lost access sees no messages. */
   let refused: View | undefined
+  /** Whether the list has changes that `view` lacks. */
   let isStale = false
-  /** Whether the start would mean something else after a restore, so that a time has to replace it. */
+
+  /** Whether the start is `now` or a cursor. Neither can be repeated after a restore, so a time replaces it then. */
   const isRelative = from === 'now' || 'after' in Object(from)
   /** When the first message was created, and when the hook was first ready, by the broker's clock. */
   let firstMessageAt: string | undefined
@@ -49,12 +52,16 @@ export function createMessageStore(
     view = {...view, ...next}
     listeners.changed()
   }
+
   const changeMessages = (): void => {
     isStale = true
     listeners.changed()
   }
 
-  /** A restored broker lacks some of the messages shown, and replays the others regardless of where the hook started. */
+  /**
+   * Clears the list and subscribes again after a restore. The restored broker lacks some of the messages shown, and
+   * would replay the others regardless of where the hook started.
+   */
   const startOver = (): void => {
     if (!shown.clear) return
 
@@ -72,7 +79,7 @@ export function createMessageStore(
   }
 
   const listeners = createListeners(() => {
-    // Resume where it was: React mounts components again in strict mode, or when they were hidden.
+    // Resume from the last cursor, since React mounts components again in strict mode, or after they were hidden.
     cursor = subscription?.cursor ?? cursor
     subscription = client.subscribe(
       selection,
@@ -106,6 +113,7 @@ export function createMessageStore(
         },
       },
     )
+
     subscription.ready.then(
       () => {
         if (isRelative) readyAt ??= client.now()

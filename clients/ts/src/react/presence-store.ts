@@ -2,7 +2,7 @@ import type {Client, Member, RefusedError, ReplError} from '../index.js'
 import {createListeners} from './listeners.js'
 import type {Store} from './use-store.js'
 
-/** Immutable: React compares it by identity. */
+/** What `usePresence` renders. It is immutable, because React compares it by identity. */
 export interface PresenceState {
   /** The members, in the order in which they joined. */
   readonly members: readonly Member[]
@@ -16,15 +16,18 @@ const EMPTY: PresenceState = {members: [], isReady: false}
 /** The members of one topic. */
 export function createPresenceStore(client: Client, topic: string): Store<PresenceState> {
   let view = EMPTY
+
   const show = (members: ReadonlyMap<string, Member>): void => {
     const inOrder = [...members.values()].sort((one, other) => (one.since < other.since ? -1 : 1))
     view = {members: inOrder, isReady: true}
     listeners.changed()
   }
+
   const onError = (error: ReplError): void => {
     view = {...EMPTY, error: error as RefusedError}
     listeners.changed()
   }
+
   const listeners = createListeners(() => client.presence(topic, {onChange: show, onError}))
   return {
     subscribe: listeners.subscribe,

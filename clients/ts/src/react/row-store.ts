@@ -3,9 +3,9 @@ import {watchRows, type LiveList, type RowSource} from '../rows.js'
 import {createListeners} from './listeners.js'
 import type {Store} from './use-store.js'
 
-/** Immutable: React compares it by identity. */
+/** What `useRows` renders. It is immutable, because React compares it by identity. */
 export interface RowState<Row> {
-  /** Absent before the first load, and after a refusal. */
+  /** The rows are absent before the first load, and after the subscription was rejected. */
   readonly rows?: readonly Row[]
   readonly loadError?: unknown
   readonly error?: RefusedError
@@ -21,7 +21,7 @@ const EMPTY = {}
 export function createRowStore<Row>(client: Client, topic: string, source: RowSource<Row>): RowStore<Row> {
   let list: LiveList | undefined
   let view: RowState<Row> = EMPTY
-  /** Rows that the view lacks. They are copied once for each render, not for each change. */
+  /** The current rows, if they are newer than `view`. They are copied once for each render, not for each change. */
   let changed: ReadonlyMap<string, Row> | undefined
 
   const change = (next: RowState<Row>): void => {
@@ -59,7 +59,7 @@ export function createRowStore<Row>(client: Client, topic: string, source: RowSo
       return view
     },
     serverSnapshot: () => EMPTY,
-    // A load that is under way may bring the previous user's rows, too.
+    // Even an empty store must restart for a new user, since a load in progress may return the previous user's rows.
     hasData: () => true,
   }
 }

@@ -2,11 +2,11 @@ import {useEffect, useRef, useState} from 'react'
 
 import type {StartPosition} from '../index.js'
 
-/** By how much the age of a date that follows the clock may differ between two renders, of which one may be slow. */
+/** Two dates count as the same offset from the current time if their ages differ by less than this. */
 const JITTER_MS_MAX = 1_000
 
 /**
- * Text that changes when a subscription has to start again from another position.
+ * Returns a key that changes when a subscription has to start again from another position.
  *
  * `{since: new Date(Date.now() - 60_000)}` differs in each render, and each start causes a render. So a date that is
  * always a new object, and always of the same age, counts as unchanged. An effect decides that: Next.js doesn't prerender
@@ -18,11 +18,15 @@ export function useStartKey(from: StartPosition): string {
   const [keyOfDate, setKeyOfDate] = useState(key)
   const last = useRef<{since?: Date | undefined; ageMs: number}>({ageMs: NaN})
   const isNew = since !== last.current.since
+
   useEffect(() => {
     const ageMs = Date.now() - Number(since)
-    if (isNew && !(Math.abs(ageMs - last.current.ageMs) < JITTER_MS_MAX)) setKeyOfDate(key)
-    // The application keeps a date that it passes twice, so the next one is meant as a change, whatever its age.
+    const hasSameAge = Math.abs(ageMs - last.current.ageMs) < JITTER_MS_MAX
+    if (isNew && !hasSameAge) setKeyOfDate(key)
+
+    // An application that passes the same object twice stores its date, so any new date is a deliberate change.
     last.current = {since, ageMs: isNew ? ageMs : NaN}
   })
+
   return since && last.current.since ? keyOfDate : key
 }

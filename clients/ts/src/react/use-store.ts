@@ -1,11 +1,11 @@
 import {useEffect, useMemo, useReducer, useRef, useSyncExternalStore} from 'react'
 
 import type {Client} from '../index.js'
-import {internals} from '../internals.js'
+import {contextOf} from '../internals.js'
 import type {TokenChange} from '../token.js'
 import type {Listeners} from './listeners.js'
 
-/** So many restarts in a row, each sooner than this after the last, are a mistake of the application. */
+/** A warning is logged after this many restarts in a row, each within `RESTART_MS_MIN` of the previous one. */
 const RESTARTS_MAX = 5
 const RESTART_MS_MIN = 2_000
 
@@ -19,8 +19,8 @@ export interface Store<View> extends Pick<Listeners, 'subscribe'> {
 }
 
 /**
- * A store and its view. It is created again when the client, the `topics` or the `options` change, when it has data of
- * the previous user, and when rights change after a refusal.
+ * Returns a store's view, and the store. The store is created again when the client, the `topics` or the `options`
+ * change, when it has data of the previous user, and when `refreshToken` is called after a rejection.
  */
 export function useStore<S extends Store<{readonly error?: unknown}>>(
   client: Client,
@@ -28,7 +28,7 @@ export function useStore<S extends Store<{readonly error?: unknown}>>(
   options: string,
   create: () => S,
 ): [ReturnType<S['snapshot']>, S] {
-  const tokens = internals.get(client.onState)?.[0].tokens
+  const tokens = contextOf(client)?.tokens
   const [restarts, restart] = useReducer((count: number) => count + 1, 0)
   const store = useMemo(create, [client, topics, options, restarts])
 
@@ -37,8 +37,10 @@ export function useStore<S extends Store<{readonly error?: unknown}>>(
     const check = (change?: TokenChange): void => {
       const isNewUser = userChanges.current !== tokens?.userChanges
       userChanges.current = tokens?.userChanges
-      if (store.snapshot().error ? change === 'refresh' : isNewUser && store.hasData()) restart()
+      const mustRestart = store.snapshot().error ? change === 'refresh' : isNewUser && store.hasData()
+      if (mustRestart) restart()
     }
+
     // The user may have changed while the component was hidden.
     check()
     return tokens?.listen(check)
@@ -47,10 +49,12 @@ export function useStore<S extends Store<{readonly error?: unknown}>>(
   const last = useRef({topics, at: 0, count: 0})
   useEffect(() => {
     const at = Date.now()
-    const count = topics === last.current.topics && at - last.current.at < RESTART_MS_MIN ? last.current.count + 1 : 0
+    const isQuickRestart = topics === last.current.topics && at - last.current.at < RESTART_MS_MIN
+    const count = isQuickRestart ? last.current.count + 1 : 0
     last.current = {topics, at, count}
-    if (count === RESTARTS_MAX)
+    if (count === RESTARTS_MAX) {
       console.warn(`repl: ${topics} keeps starting again: keep the client and \`from\` in useState`)
+    }
   }, [client, topics, options])
 
   return [
