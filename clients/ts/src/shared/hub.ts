@@ -39,7 +39,7 @@ export interface Hub {
 export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   const hub = randomKey()
   const clock = createPollableClock()
-  /** Ordered by their latest `hello` (heartbeat), oldest first. */
+  /** The connected tabs, ordered by their latest `hello` (heartbeat), oldest first. */
   const tabs = new Map<string, Tab>()
   let transport: Transport | undefined
   let context: Context | undefined
@@ -47,12 +47,17 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 
   const allSubscribers = (): Subscriber[] => [...tabs.values()].flatMap(({subscribers}) => [...subscribers.values()])
 
-  /** Asks the tab last heard from, since others may be frozen. The caller limits the wait, and retries. */
+  /**
+   * Asks a tab for the broker's address or a token. It picks the tab with the latest heartbeat, since others may be
+   * frozen. The caller applies a timeout, and retries.
+   */
   const askTab = <T>(what: 'url' | 'token', reason?: string): Promise<T> =>
     new Promise((resolve, reject) => {
       const [name, tab] = [...tabs].at(-1) ?? []
       if (!name || !tab) throw tabUnavailable('there is no tab to ask')
-      tab.pending.set(++lastRequestId, {resolve, reject})
+      lastRequestId++
+      tab.pending.set(lastRequestId, {resolve, reject})
+
       const selection = union(allSubscribers().map(({selection}) => selection))
       if (what === 'token' && context?.needs) context.needs.asked = readTopicsOf(selection)
       post(name, {kind: 'ask', hub, id: lastRequestId, what, reason, selection})
@@ -80,7 +85,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   }
 
   const join = (name: string): Tab => {
-    // The tab holds this lock as long as it lives. Shared, since a former hub may be frozen while it waits.
+    // The tab holds this lock as long as it lives. The request is shared, so that a frozen former hub can't block it.
     void navigator.locks.request(tabLock(name), {mode: 'shared'}, () => leave(name))
     sendState(name)
     return {subscribers: new Map(), events: [], pending: new Map()}
@@ -95,6 +100,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       context.states.hasMetBroker ||= !!options.hasMetBroker
     }
     post(name, {kind: 'welcome', hub, now: clock.now()})
+
+    // Inserting the tab again moves it to the end of the map.
     const tab = tabs.get(name) ?? join(name)
     tabs.delete(name)
     tabs.set(name, tab)
@@ -104,11 +111,15 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     const tab = tabs.get(name)
     tabs.delete(name)
     onTabGone?.(name)
+
     for (const subscriber of tab?.subscribers.values() ?? []) transport?.remove(subscriber)
     for (const {reject} of tab?.pending.values() ?? []) reject(tabUnavailable('the tab was closed'))
   }
 
-  /** The tab may have requested this token before any of the subscriptions began, so its rejection ends none. */
+  /**
+   * Adopts a token that a tab has sent. It may be older than the subscriptions, so they are marked as entitled to a
+   * newer token if this one is rejected.
+   */
   const adoptToken = ({tokens}: Context, token: string): void => {
     for (const subscriber of allSubscribers()) subscriber.generation &&= tokens.generation
     tokens.set(token)
@@ -121,9 +132,10 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     {at: subscriptionId, selection, from, ends: supportsTopicEnded}: ToHub & {kind: 'add'},
   ): Subscriber => {
     const send = (what: SubscriptionEvent[1], value?: unknown): void => {
-      if (tab.events.push([subscriptionId, what, value]) > 1) return
-      queueMicrotask(() => post(name, {kind: 'events', hub, events: tab.events.splice(0)}))
+      tab.events.push([subscriptionId, what, value])
+      if (tab.events.length === 1) queueMicrotask(() => post(name, {kind: 'events', hub, events: tab.events.splice(0)}))
     }
+
     const subscriber: Subscriber = {
       selection,
       from,
@@ -133,8 +145,9 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       presence: (snapshot) => send('seen', snapshot),
       gap: (gap) => send('gap', gap),
       deleted: (topic) => send('deleted', topic),
-      // The topic's final message was published.
-      topicEnded: (topic) => supportsTopicEnded && send('ended', topic),
+      topicEnded(topic) {
+        if (supportsTopicEnded) send('ended', topic)
+      },
       ready: () => send('ready', subscriber.cursor),
       end(error) {
         tab.subscribers.delete(subscriptionId)
@@ -152,6 +165,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       if (message.kind === 'hello') return onHello(name, message.options)
       const tab = tabs.get(name)
       if (!tab) return
+
       if (message.kind === 'add') {
         const subscriber = forward(name, tab, message)
         tab.subscribers.set(message.at, subscriber)
@@ -172,10 +186,12 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
         void Promise.all(transport?.renewed() ?? []).then(([error]) =>
           post(name, {kind: 'refreshed', hub, error: error && packError(error)}),
         )
-      } else if (message.kind === 'bye') leave(name)
+      } else if (message.kind === 'bye') {
+        leave(name)
+      }
     },
     close() {
-      // Its tabs continue with the next hub, and don't end with this one.
+      // The tabs must not hear that their subscriptions end here, because they continue with the next hub.
       post = () => {}
       context?.closing.abort()
       transport?.close()

@@ -34,12 +34,14 @@ export function createSharedClient<Map extends TopicMap = TopicMap>(
 ): Client<Map>
 export function createSharedClient(options: ClientOptions & SharedOptions): Client {
   if (!globalThis.navigator?.locks) return createClient(options as SchemalessOptions)
+
   const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = newWorker} = options
   const context = createContext(options)
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
+
   // The hub is the worker or tab that owns the shared stream. Each user has their own.
   const transport = createHubTransport(options, context, (user, closed) => {
-    // A tab with `token` can't fetch what a tab with `tokenFor` needs.
+    // Tabs with `tokenFor` have a separate hub, since a tab with `token` couldn't fetch tokens for their topics.
     const group = options.tokenFor ? `tokenFor ${name}` : name
     const hubName = user ? `${group} ${user}` : group
     connectToHub(transport, {name: hubName, worker: hasWorker ? () => worker(hubName) : undefined, closed})

@@ -46,6 +46,7 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
     session = new AbortController()
     const {signal} = session
     const tab = randomKey()
+
     // The hub waits for this lock to learn that the tab is gone.
     await new Promise<void>((held) => {
       void navigator.locks.request(tabLock(tab), () => {
@@ -54,14 +55,18 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
       })
     })
     if (signal.aborted) return
+
     const timer = setInterval(() => {
-      if (remote.ping() < UNANSWERED_MAX) return
+      const unanswered = remote.ping()
+      if (unanswered < UNANSWERED_MAX) return
+
       const steal = !worker
-      // A worker that can't start reports nothing.
+      // A worker may fail to start without an error. If it has never replied, fall back to a hub in a tab.
       if (!remote.hub) worker = undefined
       void start(steal)
     }, HEARTBEAT_MS)
     void aborted(signal).then(() => clearInterval(timer))
+
     try {
       if (worker) return linkWorker(tab, worker(), signal)
     } catch {
@@ -69,6 +74,10 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
       worker = undefined
     }
     linkTabs(tab, steal, signal)
+  }
+
+  const startIfStopped = (): void => {
+    if (session.signal.aborted) void start()
   }
 
   const linkWorker = (tab: string, shared: SharedWorker, signal: AbortSignal): void => {
@@ -90,33 +99,36 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
       else if ('to' in data && data.to === tab) remote.receive(data.message)
     }
     void aborted(signal).then(() => channel.close())
-    // Rejects when the session ends, or when another tab takes the lock away.
+
+    // The request rejects when the session ends, or when another tab takes the lock away.
     const request = navigator.locks.request(name, steal ? {steal} : {signal}, () => runHub(name, signal))
-    request.catch(() => void (signal.aborted || start()))
+    request.catch(() => {
+      if (!signal.aborted) void start()
+    })
     remote.attach(post)
   }
 
-  // Missing on servers.
+  // Server runtimes may lack this function.
   const {addEventListener} = globalThis as Partial<typeof globalThis>
   // `freeze` and `resume` don't bubble to the window, but are captured there.
   const options = {capture: true, signal: closed}
   for (const event of ['freeze', 'pagehide']) addEventListener?.(event, stop, options)
-  for (const event of ['resume', 'pageshow']) {
-    addEventListener?.(event, () => void (session.signal.aborted && start()), options)
-  }
+  for (const event of ['resume', 'pageshow']) addEventListener?.(event, startIfStopped, options)
+
   onAbort(closed, stop)
   void start()
 }
 
 /** Runs a hub in this tab until the signal aborts. */
 async function runHub(name: string, signal: AbortSignal): Promise<void> {
-  // A separate channel, since a channel doesn't receive its own messages, and this tab has to reach the hub too.
+  // The hub needs its own channel object to hear this tab, since a channel doesn't receive its own messages.
   const channel = new BroadcastChannel(name)
   const hub = createHub((to, message) => channel.postMessage({to, message} satisfies ChannelMessage))
   channel.onmessage = ({data}: MessageEvent<ChannelMessage>) => {
     if (data !== HUB_STARTED && 'from' in data) hub.receive(data.from, data.message)
   }
   channel.postMessage(HUB_STARTED satisfies ChannelMessage)
+
   await aborted(signal)
   hub.close()
   channel.close()

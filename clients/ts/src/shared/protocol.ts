@@ -31,11 +31,11 @@ export type ToHub =
 
 /** A tab's call of `subscribe`. */
 export interface RemoteCall {
-  /** On the hub's clock. */
+  /** When `subscribe` was called, on the hub's monotonic clock. */
   readonly calledAt: number
   /** The newest message that the tab had published or received. */
   readonly acknowledged: Cursor | undefined
-  /** When that message was created. Older tabs don't send it. */
+  /** When the `acknowledged` message was created. Older tabs don't send it. */
   readonly createdAt?: string | undefined
 }
 
@@ -47,7 +47,7 @@ export type ToTab =
   | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
-  /** The reply to `refresh`: no stream uses the old token any more, or why one does. Older hubs don't reply. */
+  /** The reply to `refresh`, once no stream uses the old token or the new one is rejected. Older hubs don't reply. */
   | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable | undefined}
   /** A request that only a tab can answer. */
   | {
@@ -70,12 +70,12 @@ export type SubscriptionEvent = readonly [
   value?: unknown,
 ]
 
-/** Options that can be cloned. */
+/** The client options that can be sent to the hub. Functions can't, so the hub asks a tab to call them. */
 export interface HubOptions {
   readonly hasToken: boolean
   /** Whether the tab's tokens come from a function. Older tabs don't send it. */
   readonly isFetched?: boolean
-  /** Whether that function is `tokenFor`. Older tabs don't send it. */
+  /** Whether the tab's tokens come from `tokenFor`. Older tabs don't send it. */
   readonly hasTokenFor?: boolean
   /** Whether a broker has ever answered the tab, or one of its former hubs. */
   readonly hasMetBroker?: boolean
@@ -111,6 +111,7 @@ export function unpackError(packed: unknown): ReplError {
     problem?: Record<string, unknown>
     retryMs?: number
   }
+
   if (problem) return new RefusedError(status as number, problem)
   return retryMs === undefined
     ? new ReplError(code, message)

@@ -37,33 +37,45 @@ export function createHubTransport(
   const ids = new WeakMap<Subscriber, number>()
   /** The subscriptions that the hub doesn't know yet. */
   let unsent = new Map<number, Subscriber>()
-  /** Callers of `renewed`. */
+  /** The functions that resolve the pending calls of `renewed`. */
   const renewals: ((error?: ReplError) => void)[] = []
+
   let post: (message: ToHub) => void = () => {}
   let hub = ''
-  let count = 0
+  let lastSubscriptionId = 0
   let unanswered = 0
   /** A lower bound for how far the hub's monotonic clock is ahead of this tab's. */
   let hubAheadMs = -Infinity
+  /** Set while the tab is connected to a hub. Aborting it disconnects the tab. */
   let link: AbortController | undefined
   let syncing: AbortController | undefined
   let releaseToken: () => void
   /** Whether the hub has yet to be told that rights have changed. */
   let mustRefresh = false
-  /** How often the user has changed since a token was last tried, or the application last subscribed or refreshed. */
+  /**
+   * Counts changes of user, to detect a backend that names a new user in every token. It is reset when the broker
+   * accepts or denies a token, and when the application subscribes or calls `refreshToken`.
+   */
   let untriedUsers = 0
 
   /** Waits for the token, then connects, or sends the hub what it doesn't know. */
   const sync = (): void => {
     syncing?.abort()
     if (!subscribers.size) return
-    const {signal} = (syncing = new AbortController())
+    syncing = new AbortController()
+    const {signal} = syncing
+
     const attempt = async (_url: string, token: string | undefined): Promise<void> => {
-      if (!link) connect(tokens.user || options.as, (link = new AbortController()).signal)
+      if (!link) {
+        link = new AbortController()
+        connect(tokens.user || options.as, link.signal)
+      }
       if (!hub) return
+
       if (mustRefresh) post({kind: 'refresh', token})
       mustRefresh = false
-      // From the cursor, if there is one. `ends` asks to be told of a topic's final message.
+
+      // A subscription resumes from its cursor, if it has one. `ends` asks the hub to report a topic's final message.
       for (const [at, {selection, from, cursor, start}] of unsent) {
         const call = start && {
           calledAt: clock.now() + hubAheadMs - start.ageMs(),
@@ -74,6 +86,7 @@ export function createHubTransport(
       }
       unsent.clear()
     }
+
     const pause = (retryMs: number, error: ReplError): Promise<void> => {
       if (!hub) states.set({kind: 'offline', retryMs, error})
       return sleep(clock, retryMs, signal)
@@ -93,10 +106,13 @@ export function createHubTransport(
 
   const drop = (subscriptionId: number): void => {
     unsent.delete(subscriptionId)
-    if (!subscribers.delete(subscriptionId) || subscribers.size) return
+    const wasSubscribed = subscribers.delete(subscriptionId)
+    if (!wasSubscribed || subscribers.size > 0) return
+
     syncing?.abort()
     releaseToken()
-    // Not at once: this tab may be the hub of others, and a page that navigates subscribes again in this tick.
+    // Leave only after this tick: a page that navigates subscribes again at once, and this tab may be the hub of
+    // others.
     queueMicrotask(() => {
       if (subscribers.size) return
       leave()
@@ -108,17 +124,22 @@ export function createHubTransport(
   const dispatch = ([subscriptionId, what, value]: SubscriptionEvent): void => {
     const subscriber = subscribers.get(subscriptionId)
     if (!subscriber) return
+
     if (what === 'message') {
       subscriber.cursor = (value as Message).id
       subscriber.message(value as Message)
     } else if (what === 'ready') {
       subscriber.cursor = value as string | undefined
       subscriber.ready()
-    } else if (what === 'seen') subscriber.presence(value as PresenceSnapshot)
-    else if (what === 'gap') subscriber.gap(value as Gap)
-    else if (what === 'deleted') subscriber.deleted(value as string)
-    else if (what === 'ended') subscriber.topicEnded(value as string)
-    else {
+    } else if (what === 'seen') {
+      subscriber.presence(value as PresenceSnapshot)
+    } else if (what === 'gap') {
+      subscriber.gap(value as Gap)
+    } else if (what === 'deleted') {
+      subscriber.deleted(value as string)
+    } else if (what === 'ended') {
+      subscriber.topicEnded(value as string)
+    } else {
       drop(subscriptionId)
       subscriber.end(value === undefined ? undefined : unpackError(value))
     }
@@ -127,22 +148,25 @@ export function createHubTransport(
   const resolveOption = async (what: 'url' | 'token', reason?: string, need: Need = {}): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
-    // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
+
+    // If each new token names another user, reuse the current one. Otherwise the tab would change hubs forever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
-    // The tab's own renewal will do, except with `tokenFor`, where it lacks the topics of the other tabs.
+    // The hub can share the tab's own renewal, except with `tokenFor`, where that token lacks the other tabs' topics.
     if (reason === 'expiring' && !needs) return tokens.renew()
     needs?.open.add(need)
     return tokens.prefetch(reason as TokenReason).finally(() => needs?.open.delete(need))
   }
 
   const answer = (question: ToTab & {kind: 'ask'}): void => {
-    // The token may be the next user's, which is not for this hub.
-    const reply = (result: object): unknown =>
-      question.hub === hub && post({kind: 'answer', to: question.id, ...result})
+    const reply = (result: object): void => {
+      // If the tab has left that hub meanwhile, the token may be the next user's.
+      if (question.hub === hub) post({kind: 'answer', to: question.id, ...result})
+    }
+
     resolveOption(question.what, question.reason, question.selection).then(
       (value) => reply({value}),
-      // A page that replaces its only subscription is idle for a moment.
+      // A page that replaces its only subscription is idle for a moment, which cancels the fetch. Fetch again then.
       (error) => (error === FETCH_CANCELLED ? answer(question) : reply({error: String(error)})),
     )
   }
@@ -183,9 +207,11 @@ export function createHubTransport(
       subscriber.start = createStart(context, subscriber)
       if (!subscribers.size) releaseToken = tokens.hold(true)
       untriedUsers = 0
-      subscribers.set(++count, subscriber)
-      ids.set(subscriber, count)
-      unsent.set(count, subscriber)
+
+      lastSubscriptionId++
+      subscribers.set(lastSubscriptionId, subscriber)
+      ids.set(subscriber, lastSubscriptionId)
+      unsent.set(lastSubscriptionId, subscriber)
       sync()
     },
     remove(subscriber) {
@@ -212,27 +238,33 @@ export function createHubTransport(
     },
     ping,
     receive(message) {
-      // A former hub may still answer pings that it got while it was frozen.
+      // Only the first `welcome` selects the hub, since a former hub may still answer pings from while it was frozen.
       if (message.kind === 'welcome' && !hub) {
         hub = message.hub
         unsent = new Map(subscribers)
-        // The former hub may not have replied.
+        // Repeat a `refresh` that the former hub has left unanswered.
         mustRefresh ||= renewals.length > 0
         sync()
       }
       if (message.hub !== hub) return
       unanswered = 0
-      // An older hub sends no time, and ignores `call`.
-      if (message.kind === 'welcome') hubAheadMs = Math.max(hubAheadMs, (message.now ?? 0) - clock.now())
-      else if (message.kind === 'state') {
+
+      if (message.kind === 'welcome') {
+        // An older hub sends no time, and ignores `call`.
+        hubAheadMs = Math.max(hubAheadMs, (message.now ?? 0) - clock.now())
+      } else if (message.kind === 'state') {
         // How far the broker's clock is ahead of this machine's.
         states.aheadMs = message.aheadMs ?? 0
         states.hasMetBroker ||= 'url' in message.state
         states.set(unpackState(message.state))
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
-      } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))
-      else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
-      else if (message.kind === 'ask') answer(message)
+      } else if (message.kind === 'refreshed') {
+        settleRenewals(message.error && unpackError(message.error))
+      } else if (message.kind === 'events') {
+        for (const event of message.events) runCallback(() => dispatch(event))
+      } else if (message.kind === 'ask') {
+        answer(message)
+      }
     },
   }
 }

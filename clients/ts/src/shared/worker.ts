@@ -5,7 +5,7 @@ import type {ToHub} from './protocol.js'
 const scope = globalThis as unknown as {onconnect: (event: MessageEvent) => void}
 
 const ports = new Map<string, MessagePort>()
-/** Multiplexes the subscriptions of all tabs onto that stream. */
+/** The hub, which serves the subscriptions of all tabs from one stream. */
 const hub: Hub = createHub(
   (tab, message) => ports.get(tab)?.postMessage(message),
   (tab) => ports.delete(tab),
