@@ -27,7 +27,7 @@ export async function getMembers<Data = unknown>(
   const query = new URLSearchParams({limit: `${PAGE_MEMBERS_MAX}`})
   for (;;) {
     const path = `${topicPath(topic)}/presence?${query}`
-    const page = (await send(client, 'GET', path, 'members', undefined, options).catch(orNobody)) as Page<Data>
+    const page = (await send(client, 'GET', path, 'members', undefined, options).catch(emptyPageIfUnused)) as Page<Data>
     members.push(...page.members)
     if (!page.next) return members
     query.set('after', page.next)
@@ -47,8 +47,10 @@ export async function isOnline(client: AnyClient, user: Id, options?: RequestOpt
   return ((await send(client, 'GET', path, 'online', undefined, options)) as {online: boolean}).online
 }
 
-/** A room that has neither a topic nor readers is not found, but has a count. */
-function orNobody(error: unknown): Page<never> {
+/**
+ * Turns an error that reports zero members into an empty page. The broker sends it for a topic that doesn't exist yet.
+ */
+function emptyPageIfUnused(error: unknown): Page<never> {
   if (error instanceof RefusedError && error.problem['count'] === 0) return {members: []}
   throw error
 }

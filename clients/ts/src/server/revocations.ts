@@ -29,7 +29,7 @@ export async function lift(client: AnyClient, target: RevokedTokens, options?: R
   await send(client, 'DELETE', path, '', undefined, options).catch(ignore('revocation-not-found'))
 }
 
-/** The broker checks that there is exactly one. */
+/** Converts a target to the API's fields. The broker checks that exactly one field is set. */
 function fieldsOf(target: Readonly<Record<string, Id>>): Record<string, string> {
   if (typeof target !== 'object') throw new TypeError('name the tokens as {subject} or {tokenId}')
   return Object.fromEntries(

@@ -52,6 +52,7 @@ export async function signToken(key: string | Uint8Array | undefined, options: T
   const {subject, data, expiresIn = 3_600, tokenId, audience, issuer, keyId, algorithm = 'HS256', ...rights} = options
   if (!key) throw new TypeError('signToken has no key: is its variable set?')
   if (!Number.isFinite(expiresIn)) throw new TypeError('`expiresIn` must be a number of seconds')
+
   const now = Math.floor(Date.now() / 1_000)
   const header = {alg: algorithm, typ: 'JWT', kid: keyId}
   const claims = {
@@ -63,17 +64,20 @@ export async function signToken(key: string | Uint8Array | undefined, options: T
     iss: issuer,
     repl: {...rightsClaim(rights), data},
   }
+
   const text = [header, claims].map((part) => base64Url(JSON.stringify(part))).join('.')
   return `${text}.${base64Url(await sign(text, key, algorithm))}`
 }
 
-/** Only what is set, since nodes refuse a token with a right that they don't know yet. */
+/** Builds the claim from the granted permissions only, since older nodes reject a token that names an unknown one. */
 function rightsClaim({publish, subscribe, manage, presence, service, admin, lift, ...others}: Rights): object {
-  // With `sub` for `subject`, plain JavaScript would get a token that no revocation of its user covers.
+  // Unknown options are errors. Writing `sub` for `subject` would give a token that revoking its user doesn't end.
   const [unknown] = Object.keys(others)
   if (unknown) throw new TypeError(`signToken has no option \`${unknown}\``)
+
   const patterns: unknown[] = [publish, subscribe, manage, presence].flatMap((right) => right || [])
   if (patterns.some((pattern) => typeof pattern !== 'string')) throw new TypeError('each pattern must be a string')
+
   const granted = Object.entries({publish, subscribe, manage, presence, service, admin, lift}).filter(
     ([, right]) => right,
   )

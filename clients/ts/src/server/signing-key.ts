@@ -11,13 +11,13 @@ const PARAMETERS = {
 
 const SECRET_BYTES_MIN = 32
 
-/** An ASCII character after a byte-order mark, or three without one. */
+/** Recognizes UTF-16 text: a byte-order mark and one two-byte character, or three such characters without the mark. */
 const UTF16 = /^(\xff\xfe.\0|\xfe\xff\0.|([^\0]\0){3}|(\0[^\0]){3})/s
 
 /** What a node ignores around a secret: a byte-order mark, and the whitespace of ASCII. */
 const PADDING = /^(\xef\xbb\xbf)?[ \t\n\f\r]*|[ \t\n\f\r]+$/g
 
-/** What a node ignores around a variable besides: all whitespace, such as a no-break space that was pasted with it. */
+/** What a node trims from an environment variable: all Unicode whitespace, such as a pasted no-break space. */
 const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
 
 /** Some readers of `.env` files leave the quotes in a variable. */
@@ -26,17 +26,22 @@ const QUOTED = /^(["'])(.*)\1$/s
 /** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
 const DOCUMENT = /[ \t\n\f\r]|^(\{.*(":|\}$)|-----|\x30\x82)/
 
-/** Signs a text with a key, which it reads as a node reads a variable or a file. No error quotes the key. */
+/**
+ * Signs a text. A string key is trimmed as a node trims a variable, and bytes as it trims a file. No error quotes the
+ * key.
+ */
 export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
   const parameters = PARAMETERS[algorithm]
   if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
+
   const content = binaryString(typeof key === 'string' ? variableValue(key) : key)
   if (UTF16.test(content)) throw new TypeError('the key is UTF-16: save it as UTF-8')
+
   const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
   return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))
 }
 
-/** One character for each byte, as `btoa` takes it. */
+/** Converts data to a string with one character for each byte, as `btoa` expects. */
 export function binaryString(data: string | Uint8Array): string {
   const bytes = typeof data === 'string' ? new TextEncoder().encode(data) : data
   return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')
@@ -64,6 +69,7 @@ async function importPrivateKey(pem: string, algorithm: SigningAlgorithm): Promi
   if (!base64) {
     throw new TypeError(`${algorithm} needs PEM with "BEGIN PRIVATE KEY": \`openssl pkey\` converts other private keys`)
   }
+
   try {
     // In variables, line breaks are often written as `\n`.
     const der = bytesOf(atob(base64.replace(/\s|\\[rn]/g, '')))

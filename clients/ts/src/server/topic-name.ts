@@ -16,10 +16,10 @@ export type Joined<Levels extends readonly Id[]> = Levels extends readonly [
     : `${Level<First>}:${Joined<Rest>}`
   : string
 
-/** The broker's limit. */
+/** The broker's limit for the length of a topic name. */
 const NAME_BYTES_MAX = 255
 
-/** The escape itself, the separator, the wildcard, the start of `{sub}`, and what no name may contain. */
+/** The characters to escape: `%` itself, the separator, the wildcard, the start of `{sub}`, and control characters. */
 const SPECIAL = /[%:*{\p{Cc}]/gu
 
 /** The first character of a name that the broker reserves. */
@@ -36,16 +36,22 @@ const RESERVED = /^(?=\$|repl\.|\.\.?$)./
 export function topicName<const Levels extends readonly [Id, ...Id[]]>(...levels: Levels): Joined<Levels> {
   const escaped = levels.map((level) => idText(level).replace(SPECIAL, percentEncoded))
   const name = escaped.join(':').replace(RESERVED, percentEncoded)
+
   const bytes = new TextEncoder().encode(name).length
-  if (bytes > NAME_BYTES_MAX)
+  if (bytes > NAME_BYTES_MAX) {
     throw new RangeError(`the topic's name has ${bytes} bytes, but may have ${NAME_BYTES_MAX}`)
+  }
   return name as Joined<Levels>
 }
 
-/** Refuses what many users would share: `undefined`, `[object Object]`, or the stand-in for half a surrogate pair. */
+/**
+ * Converts an id to text. Throws for values whose text many users would share, such as `undefined`, an object, or a
+ * string with an unpaired surrogate.
+ */
 export function idText(id: Id): string {
   const isText = typeof id === 'string' && /^\P{Cs}+$/u.test(id)
   if (isText || typeof id === 'bigint' || Number.isSafeInteger(id)) return `${id}`
+
   const found = typeof id === 'string' ? JSON.stringify(id) : String(id)
   throw new TypeError(`an id must be a whole number or a text that isn't empty, not ${found}`)
 }

@@ -37,8 +37,8 @@ const POLL_MS = 10
 const NOT_FOUND = 127
 
 /**
- * Runs the node until the input ends, as it also does when the tests are killed. Then it prints the end of the log, and
- * deletes the directory. The Python client has the same script.
+ * A shell script that runs the node until standard input closes, which also happens if the tests are killed. It then
+ * prints the end of the log, and deletes the directory. The Python client has the same script.
  */
 const SUPERVISOR = `
 directory=$1; shift
@@ -74,10 +74,11 @@ export async function startBroker(options: BrokerOptions = {}): Promise<Broker> 
     REPL_PEER_LISTEN: '127.0.0.1:0',
     REPL_LOG_FORMAT: 'text',
   }
+
   const supervisor = spawn('/bin/sh', ['-c', SUPERVISOR, 'sh', directory, program, ...flags, ...args], {
     env: {...Object.fromEntries(inherited), ...defaults, ...env, REPL_TOKEN_SECRET: secret},
     stdio: ['pipe', 'pipe', 'ignore'],
-    // Ctrl-C must not end it before it has cleaned up.
+    // Ctrl-C must not end the supervisor before it has cleaned up.
     detached: true,
   })
   await once(supervisor, 'spawn')
@@ -97,25 +98,29 @@ export async function startBroker(options: BrokerOptions = {}): Promise<Broker> 
     await stop()
     throw startError(program, status, log)
   }
+
   // A broker that nobody stops must not keep this process alive.
   supervisor.stdout.destroy()
   supervisor.unref()
   return {url, secret, stop, [Symbol.asyncDispose]: stop}
 }
 
-/** Looks from the working directory, and from the script that runs. Not from `import.meta`, which Jest can't parse. */
+/**
+ * Finds the binary of `@repl-broker/cli`, starting from the working directory and from the running script. It avoids
+ * `import.meta`, which Jest can't parse.
+ */
 function packagedProgram(): string | undefined {
   for (const file of ['package.json', ...process.argv.slice(1, 2)]) {
     try {
       return (createRequire(resolve(file))('@repl-broker/cli') as {program?: string}).program
     } catch {
-      // It is not installed there.
+      // The package can't be resolved from this location.
     }
   }
   return undefined
 }
 
-/** Counts its attempts, since tests may have stopped the clock. */
+/** Waits for the node's ready file. The timeout counts attempts, because tests may have frozen the clock. */
 async function waitForUrl(readyFile: string, isRunning: () => boolean): Promise<string | undefined> {
   for (let waitedMs = 0; waitedMs < START_MS_MAX && isRunning(); waitedMs += POLL_MS) {
     const report = await readFile(readyFile, 'utf8').catch(() => sleep(POLL_MS))
