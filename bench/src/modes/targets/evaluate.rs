@@ -1,5 +1,7 @@
 //! Compares measurements with the performance targets. Labels show the unscaled workload, even with `--scale-down`.
 //! `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
+//!
+//! Each target is a ratio or a size, because absolute times and rates only describe the machine.
 
 use serde::Serialize;
 
@@ -35,7 +37,6 @@ pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> 
         idle(results),
         durable(results, options),
         growth(results, options),
-        recovery(results),
         mercure_hub(results),
     ]
     .concat()
@@ -43,12 +44,9 @@ pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> 
 
 /// Fan-out at a low, fixed publish rate.
 fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
-    let ack = paced.median(|row| row.0.system == Repl, |row| ms(row.0.ack.p50_us));
     let cpu = |system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
     let p99 = |system| paced.median(|row| row.0.system == system, |row| ms(row.0.delivery.p99_us));
     vec![
-        Target::new("paced: ack p50", ack, AtMost(1.5), " ms"),
-        Target::new("paced: CPU per delivery", cpu(Repl), AtMost(13.0), " µs"),
         Target::against("paced: CPU per delivery", cpu, [Repl, Nchan], AtMost(0.75)),
         Target::against("paced: delivery p99", p99, [Repl, Nchan], AtMost(1.0)),
     ]
@@ -67,9 +65,6 @@ fn saturated(
     let (saturated, low_in_flight) =
         (|system| saturated.per_cpu_second(system), |system| low_in_flight.per_cpu_second(system));
     vec![
-        Target::new(&what(100), by_subscribers(100), AtLeast(2.5e6), ""),
-        Target::new(&what(1_000), saturated(Repl), AtLeast(6e6), ""),
-        Target::new(&what(2_000), by_subscribers(2_000), AtLeast(6e6), ""),
         Target::against(&what(1_000), saturated, [Repl, Nchan], AtLeast(50.0)),
         Target::against(&what(1_000), saturated, [Repl, Node], AtLeast(60.0)),
         Target::against(&what(1_000), saturated, [Repl, NodeRedis], AtLeast(13.0)),
@@ -95,16 +90,12 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
     let per_second = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_second);
     let per_cpu = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_server_cpu_second);
     let batched = [batches.median(|_| true, |row| row.acks_per_server_cpu_second), per_cpu(64)(JetstreamSync)];
-    let single_publisher = publish.at(Repl3, 1, |row| ms(row.ack.p50_us));
-    let follower = publish.at(Repl3, 1, |row| row.follower_us_per_entry);
     vec![
         Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Jetstream], AtLeast(1.0)),
         Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Jetstream], AtLeast(1.0)),
         Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Etcd], AtLeast(5.0)),
         Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Etcd], AtLeast(5.0)),
         Target::ratio("3 nodes, batches of 64: acks/CPU-s, against unbatched jetstream-sync", batched, AtLeast(8.0)),
-        Target::new("3 nodes, 1 publisher: ack p50", single_publisher, AtMost(0.6), " ms"),
-        Target::new("3 nodes, 1 publisher: follower CPU per entry", follower, AtMost(220.0), " µs"),
     ]
 }
 
@@ -121,23 +112,12 @@ fn growth(Measurements { topics, .. }: &Measurements, options: &Options) -> Vec<
     ]
 }
 
-fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target> {
-    let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
-    let downtime = failover.median(|_| true, |row| ms(row.downtime.p90_us));
-    vec![
-        Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
-        Target::new("leader killed: next ack, p90", downtime, AtMost(1_000.0), " ms"),
-    ]
-}
-
 fn mercure_hub(results: &Measurements) -> Vec<Target> {
     let cpu = |system| results.paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
     let deliveries = |system| results.hub_saturated.per_cpu_second(system);
-    let caught_up = results.replay.median(|_| true, |row| row.caught_up_seconds);
     vec![
         Target::against("hub, paced: CPU per delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
         Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
-        Target::new("hub: caught up after 100,000 updates to other topics", caught_up, AtMost(1.0), " s"),
     ]
 }
 

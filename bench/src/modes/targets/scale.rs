@@ -69,17 +69,6 @@ impl<'a> Scale<'a> {
             against_one("CPU of a publish", [Figure::ServerUsPerPublish, Figure::ServerUsPerPublishToOne], 1.5),
             against_one("CPU of a message in a batch", [Figure::ServerUsPerLine, Figure::ServerUsPerLineToOne], 3.0),
         ];
-        targets.extend([Operation::Checkpoints, Operation::Scrub, Operation::Listing, Operation::Expiry].map(
-            |operation| {
-                let longest = cost(operation).map(|cost| cost.longest_publish_ms);
-                Target::new(
-                    &what(&format!("longest publish during {}", operation.name())),
-                    longest,
-                    AtMost(50.0),
-                    " ms",
-                )
-            },
-        ));
         if self.sizes.contains(&(topics / 10)) {
             targets.extend(self.linear_growth(topics));
         }
