@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help start run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
@@ -164,6 +164,13 @@ BENCH = $(CARGO) build --profile dist --locked --workspace --bins && ./target/di
 bench: ## Compare with other brokers, and show which performance targets are met (REPORT=FILE updates a page)
 	-bench/peers/install
 	$(BENCH) targets $(if $(REPORT),--report $(REPORT)) $(ARGS)
+
+# Existing programs: make bench-released OLD_PROGRAM=path/to/repl PROGRAM=path/to/repl. A part: SITUATIONS="guests pause".
+bench-released: ## Compare today's release build with that of FROM under stress, and mark what is clearly worse (needs root; at most 20 minutes)
+	$(if $(OLD_PROGRAM),,tests/verify/build-revision $(FROM) $(TARGET)/bench-released release)
+	$(CARGO) build --release --locked --workspace $(if $(PROGRAM),--bin repl-bench,--bins)
+	"$(TARGET)/release/repl-bench" released --old "$(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl)" \
+		$(if $(PROGRAM),--repl "$(PROGRAM)") $(addprefix --situations=,$(SITUATIONS)) $(ARGS)
 
 bench-production: ## The same, for only the loads of browsers: TLS, HTTP/2, tokens, a topic for each user (some 7 minutes)
 	-bench/peers/install nchan centrifugo

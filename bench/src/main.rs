@@ -35,8 +35,8 @@ use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
 use self::modes::{
-    costs, crowd, delivery, failover, fanout, idle, latency, many_topics, outbox, publish, replay, resume, scale,
-    slowloris, storage, targets, topics, users,
+    costs, crowd, delivery, distance, failover, fanout, idle, latency, many_topics, outbox, publish, released, replay,
+    resume, scale, slowloris, storage, stress, targets, topics, users, volume,
 };
 
 /// With glibc's, allocating is a quarter of what a crowd costs the load.
@@ -73,11 +73,16 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Failover(options) => failover::run(options).await?.finish(output),
         Mode::Crowd(options) => crowd::run(options).await?.finish(output),
         Mode::Outbox(options) => outbox::run(options).await?.finish(output),
+        Mode::Stress(options) => stress::run(options).await?.finish(output),
+        Mode::Distance(options) => distance::run(options).await?.finish(output),
+        Mode::Volume(options) => volume::run(options).await?.finish(output),
+        Mode::Released(options) => released::run(options)?.finish(output),
         // Runs the other modes, and compares the results with the performance targets.
         Mode::Targets(options) => Box::pin(targets::run(options, output)).await,
         // Servers to compare with. The baseline is a minimal one: a lower bound for the cost of a delivery.
         Mode::ServeBaseline(address) => systems::serve_baseline(*address).await,
         Mode::ServeAxum(address) => systems::serve_axum(*address).await,
+        Mode::ServeVolume(disk, dir) => systems::serve_volume(*disk, dir),
     }
 }
 

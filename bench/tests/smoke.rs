@@ -343,6 +343,52 @@ fn a_crowd_that_is_not_all_online_fails_the_run() {
 }
 
 #[test]
+fn every_party_is_served_after_each_disturbance() {
+    let rows = rows("stress --scale-down 100 --patience 120");
+    assert_eq!(rows.len(), 4);
+    for row in &rows {
+        assert_eq!(count(&row["new_users"], "without_stream"), 0, "{row}");
+        assert_positive(row, &["delivered", "first_ack_seconds"]);
+    }
+    let guests = &rows[0];
+    assert!(count(&guests["application"], "calls") > 1, "the cookies of guests are checked too: {guests}");
+}
+
+#[test]
+fn no_publish_is_faster_than_the_round_trip_between_nodes() {
+    let row = &rows("distance --rtt 20 --rate 20 --publishers 2 --seconds 0.2")[0];
+    for ack in ["leader_ack", "follower_ack"] {
+        assert!(count(&row[ack], "p50_us") >= 20_000, "{row}");
+    }
+    assert_positive(&row["follower_read"], &["samples"]);
+}
+
+#[test]
+#[ignore = "needs root, FUSE and loop devices"]
+fn imitated_volumes_delay_and_count_writes_and_leave_nothing_behind() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let load = "--megabytes 2 --rate 20 --seconds 0.2 --phases quiet,compaction,join";
+    let rows = rows(&format!("volume --systems repl --disk budget {load} --dir {}", dir.path().display()));
+
+    let [quiet, _, join] = rows.as_slice() else { panic!("a row for each phase: {rows:?}") };
+    assert!(count(&quiet["ack"], "p50_us") >= 4_000, "no ack is faster than the volume: {quiet}");
+    assert!(join["written_mb"].as_f64() >= Some(2.0), "{join}");
+    assert_eq!(fs::read_dir(dir.path()).expect("it exists").count(), 0);
+}
+
+#[test]
+fn a_comparison_with_a_release_that_does_not_start_fails_and_still_shows_the_new_figures() {
+    let Output { status, stdout, stderr } = bench("released --old /bin/false --situations lost-majority --json");
+    let stderr = String::from_utf8_lossy(&stderr);
+    assert!(status.code() == Some(1) && stderr.contains("error: lost-majority with /bin/false"), "{stderr}");
+
+    let report: Value = serde_json::from_slice(&stdout).expect("JSON");
+    let row = &report["rows"][0];
+    assert_eq!((&row["old"], &row["verdict"]), (&json!([]), &json!("not-measured")), "{stderr}");
+    assert!(row["new"][0].is_number(), "{row}");
+}
+
+#[test]
 #[ignore = "needs PostgreSQL"]
 fn rows_of_the_outbox_reach_a_subscriber() {
     for row in rows("outbox --systems repl --rows 1500 --seconds 0.2") {

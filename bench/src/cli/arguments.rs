@@ -8,7 +8,10 @@ use clap::{Arg, ArgAction, Command, value_parser};
 
 use crate::load::message::PayloadCodec;
 use crate::modes::crowd::Scenario;
-use crate::systems::{ProxyKind, System};
+use crate::modes::released::Situation;
+use crate::modes::stress;
+use crate::modes::volume::Phase;
+use crate::systems::{Disk, ProxyKind, SERVE_VOLUME, System};
 use crate::wire::{KeyType, Transport};
 
 pub(super) const SERVE_AXUM: &str = "serve-axum";
@@ -200,6 +203,37 @@ pub(super) fn command() -> Command {
             count("rows", "200000", "Rows that are then committed at once"),
             value_bytes("150"),
         ]),
+        Command::new("stress").about("What a short disturbance costs users, publishers and the application").args([
+            some_of("scenarios", &stress::Scenario::ALL, stress::Scenario::name, "The disturbances"),
+            seconds("patience", "15", "Seconds to wait for all to be normal again"),
+            count("scale-down", "1", "Divide the numbers of users and all times by N, for a quick test"),
+        ]),
+        Command::new("distance")
+            .about("Publishes and reads on three nodes in different zones or regions")
+            .args(cloud_arguments("local", "60"))
+            .args([
+                rate("rate", "200", "Publishes per second while latencies are measured"),
+                count("publishers", "64", "Connections that measure throughput, each with one request at a time"),
+                measure(),
+            ]),
+        Command::new("volume")
+            .about("Publishes on a slow volume during checkpoints, a join and compaction")
+            .args(cloud_arguments("small", "2"))
+            .args([
+                systems_argument("repl,repl-3"),
+                some_of("phases", &Phase::ALL, Phase::name, "What happens, in this order"),
+                count("megabytes", "500", "Messages that are stored first"),
+                rate("rate", "200", "Measured publishes per second, regardless of responses"),
+                rate("write-rate", "1", "Megabytes of further messages per second in `checkpoints`"),
+                percent("deleted", "33", "Topics that are deleted in `compaction`"),
+                seconds("seconds", "5", "Seconds of `quiet`, and of rest before the first phase"),
+                seconds("patience", "600", "Seconds that a phase may take"),
+            ]),
+        Command::new("released").about("Compare --repl with an older build, and mark what is clearly worse").args([
+            file("old", "The repl program to compare with").required(true),
+            some_of("situations", &Situation::ALL, |situation| situation.name, "What to compare"),
+            seconds("time-limit", "1200", "Repeat no situation that would end later than this after the start"),
+        ]),
         Command::new("targets").about("Run everything, and compare it with the performance targets").args([
             systems_argument("all"),
             seconds("seconds", "2", "Seconds to measure each workload"),
@@ -231,6 +265,10 @@ pub(super) fn command() -> Command {
                 .hide(true)
                 .arg(Arg::new("address").required(true).value_parser(value_parser!(SocketAddr)))
         }))
+        .subcommand(Command::new(SERVE_VOLUME).hide(true).args([
+            Arg::new("disk").required(true).value_parser(one_of(&Disk::ALL, Disk::name)),
+            Arg::new("dir").required(true).value_parser(value_parser!(PathBuf)),
+        ]))
 }
 
 fn common() -> [Arg; 7] {
@@ -268,6 +306,14 @@ fn client_arguments() -> [Arg; 3] {
     ]
 }
 
+fn cloud_arguments(default_disk: &'static str, default_rtt_ms: &'static str) -> [Arg; 2] {
+    let disk = one_of(&Disk::ALL, Disk::name);
+    [
+        argument("disk", default_disk, "The volume of each node; all but `local` need root", disk).value_name("NAME"),
+        float_in_range("rtt", default_rtt_ms, "Round-trip time between nodes", 0.0, 1_000.0).value_name("MS"),
+    ]
+}
+
 fn systems_argument(default: &'static str) -> Arg {
     let parse = |name: &str| {
         let known = name == ALL || System::parse(name).is_some();
@@ -291,6 +337,20 @@ fn argument(name: &'static str, default: &'static str, help: &'static str, parse
 fn one_of<T: Copy + Send + Sync>(values: &'static [T], name: fn(T) -> &'static str) -> ValueParser {
     let by_name = move |text: String| *values.iter().find(|value| name(**value) == text).expect("the name was checked");
     PossibleValuesParser::new(values.iter().copied().map(name)).map(by_name).into()
+}
+
+/// A list of some of these values. The default is all of them.
+fn some_of<T: Copy + Send + Sync>(
+    id: &'static str,
+    values: &'static [T],
+    name: fn(T) -> &'static str,
+    help: &'static str,
+) -> Arg {
+    let argument = Arg::new(id).long(id).help(help).value_name("NAME,…").value_delimiter(',').action(ArgAction::Append);
+    argument
+        .value_parser(one_of(values, name))
+        .default_values(values.iter().copied().map(name))
+        .hide_possible_values(true)
 }
 
 fn percent(name: &'static str, default: &'static str, help: &'static str) -> Arg {

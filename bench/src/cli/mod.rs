@@ -12,11 +12,11 @@ use crate::load::audience::Audience;
 use crate::load::crowd::{Capacity, Percent};
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{
-    costs, crowd, failover, idle, many_topics, outbox, publish, replay, resume, scale, slowloris, storage, targets,
-    topics,
+    costs, crowd, distance, failover, idle, many_topics, outbox, publish, released, replay, resume, scale, slowloris,
+    storage, stress, targets, topics, volume,
 };
 use crate::report::Output;
-use crate::systems::{Clients, Proxy, Setup, System, SystemsUnderTest};
+use crate::systems::{Clients, Cloud, Disk, Proxy, SERVE_VOLUME, Setup, System, SystemsUnderTest};
 use crate::wire::Transport;
 
 /// The parsed command line.
@@ -44,11 +44,17 @@ pub(crate) enum Mode {
     Failover(failover::Options),
     Crowd(crowd::Options),
     Outbox(outbox::Options),
+    Stress(stress::Options),
+    Distance(distance::Options),
+    Volume(volume::Options),
+    Released(released::Options),
     Targets(targets::Options),
     /// Serves as the axum system under test.
     ServeAxum(SocketAddr),
     /// Serves as `floor`, the minimal baseline server.
     ServeBaseline(SocketAddr),
+    /// Serves an imitated volume at this directory.
+    ServeVolume(Disk, PathBuf),
 }
 
 /// Parses the arguments of this process, or exits with an error.
@@ -60,6 +66,11 @@ pub(crate) fn parse() -> Invocation {
         let mode = if name == SERVE_AXUM { Mode::ServeAxum(address) } else { Mode::ServeBaseline(address) };
         return Invocation { mode, output: Output { json: false, page: None } };
     }
+    if name == SERVE_VOLUME {
+        let mode = Mode::ServeVolume(one(matches, "disk"), one(matches, "dir"));
+        return Invocation { mode, output: Output { json: false, page: None } };
+    }
+
     let setup = setup(matches, clients(name, matches));
     let delivery = |limit, batch| delivery::Options {
         under_test: under_test(matches, setup.clone(), |system| system.fans_out() && system.takes_batches_of(batch)),
@@ -193,6 +204,37 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
             value_bytes: one(matches, "value-bytes"),
         }),
+        "stress" => Mode::Stress(stress::Options {
+            setup: Setup { clients: Clients { tokens: true, ..Clients::default() }, ..setup },
+            scenarios: many(matches, "scenarios"),
+            patience_seconds: one(matches, "patience"),
+            scale_divisor: one(matches, "scale-down"),
+        }),
+        "distance" => Mode::Distance(distance::Options {
+            setup,
+            cloud: cloud(matches),
+            rate: one(matches, "rate"),
+            publishers: one(matches, "publishers"),
+            seconds: one(matches, "seconds"),
+        }),
+        "volume" => Mode::Volume(volume::Options {
+            under_test: under_test(matches, setup, System::uses_repl_api),
+            cloud: cloud(matches),
+            phases: many(matches, "phases"),
+            megabytes: one(matches, "megabytes"),
+            rate: one(matches, "rate"),
+            write_rate: one(matches, "write-rate"),
+            deleted_percent: one(matches, "deleted"),
+            seconds: one(matches, "seconds"),
+            patience_seconds: one(matches, "patience"),
+        }),
+        "released" => Mode::Released(released::Options {
+            old: one(matches, "old"),
+            new: setup.repl.clone(),
+            setup,
+            situations: many(matches, "situations"),
+            time_limit_seconds: one(matches, "time-limit"),
+        }),
         _ => Mode::Targets(targets::Options {
             under_test: under_test(matches, setup, |_| true),
             seconds: one(matches, "seconds"),
@@ -229,6 +271,10 @@ fn clients(mode: &str, matches: &ArgMatches) -> Clients {
     }
 }
 
+fn cloud(matches: &ArgMatches) -> Cloud {
+    Cloud { disk: one(matches, "disk"), rtt_ms: one(matches, "rtt") }
+}
+
 fn setup(matches: &ArgMatches, clients: Clients) -> Setup {
     let defaults = Setup::next_to_program();
     let path = |name: &str| matches.get_one::<PathBuf>(name).cloned();
@@ -255,11 +301,11 @@ fn under_test(matches: &ArgMatches, setup: Setup, is_supported: impl Fn(System) 
 }
 
 fn one<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, name: &str) -> T {
-    matches.get_one::<T>(name).cloned().expect("the argument has a default")
+    matches.get_one::<T>(name).cloned().expect("the argument is required or has a default")
 }
 
-fn many(matches: &ArgMatches, name: &str) -> Vec<usize> {
-    matches.get_many::<usize>(name).expect("the argument has a default").copied().collect()
+fn many<T: Copy + Send + Sync + 'static>(matches: &ArgMatches, name: &str) -> Vec<T> {
+    matches.get_many::<T>(name).expect("the argument has a default").copied().collect()
 }
 
 #[cfg(test)]

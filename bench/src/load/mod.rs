@@ -6,6 +6,7 @@ pub(crate) mod crowd;
 pub(crate) mod message;
 pub(crate) mod pace;
 pub(crate) mod publishers;
+pub(crate) mod requests;
 pub(crate) mod sequence;
 pub(crate) mod subscribers;
 mod text;

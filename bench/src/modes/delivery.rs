@@ -14,6 +14,7 @@ use crate::load::subscribers::{self, StreamChecks, Subscribers};
 use crate::load::window::Window;
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
+use crate::report::figure::{Figure, Kind};
 use crate::report::{Report, Row};
 use crate::systems::{Clients, RunningSystem, System, SystemsUnderTest};
 
@@ -186,6 +187,17 @@ impl Measurement {
             LoadLimit::Rate(rate) => Some(rate),
             LoadLimit::InFlight(_) => None,
         }
+    }
+
+    pub(crate) fn compared(&self) -> Vec<Figure> {
+        vec![
+            Figure::new("connected users: deliveries/s", Kind::Throughput, self.deliveries_per_second),
+            Figure::p50("connected users: delivery", self.delivery),
+            Figure::p99("connected users: delivery", self.delivery),
+            Figure::p50("publishers: ack", self.ack),
+            Figure::p99("publishers: ack", self.ack),
+            Figure::new("nodes: CPU per delivery, µs", Kind::Cost, self.server_us_per_delivery),
+        ]
     }
 
     pub(crate) fn error_summary(&self) -> String {

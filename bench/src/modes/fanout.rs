@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::delivery;
+use crate::report::figure::Figure;
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Row, latency, ms, number, repl_only};
 
@@ -61,6 +62,10 @@ impl Row for Measurement {
 
     fn violation(&self) -> Option<String> {
         self.0.violation()
+    }
+
+    fn compared(&self) -> Vec<Figure> {
+        self.0.compared()
     }
 
     fn plots(rows: &[Self]) -> Vec<Plot> {

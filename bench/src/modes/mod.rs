@@ -3,6 +3,7 @@
 pub(crate) mod costs;
 pub(crate) mod crowd;
 pub(crate) mod delivery;
+pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod fanout;
 pub(crate) mod idle;
@@ -10,15 +11,18 @@ pub(crate) mod latency;
 pub(crate) mod many_topics;
 pub(crate) mod outbox;
 pub(crate) mod publish;
+pub(crate) mod released;
 pub(crate) mod replay;
 pub(crate) mod resume;
 pub(crate) mod scale;
 pub(crate) mod slowloris;
 pub(crate) mod storage;
+pub(crate) mod stress;
 // Compares the results of the other modes with the performance targets.
 pub(crate) mod targets;
 pub(crate) mod topics;
 pub(crate) mod users;
+pub(crate) mod volume;
 
 use std::time::Duration;
 

@@ -11,6 +11,7 @@ use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::meter::process;
+use crate::report::figure::{Figure, Kind};
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Report, Row, latency, number, repl_only};
 use crate::systems::{RunningSystem, System, SystemsUnderTest};
@@ -187,6 +188,16 @@ impl Row for Measurement {
     fn violation(&self) -> Option<String> {
         self.system.repl_nodes()?;
         self.error_summary().map(|errors| format!("{}, {} publishers: {errors}", self.system.name(), self.publishers))
+    }
+
+    fn compared(&self) -> Vec<Figure> {
+        vec![
+            Figure::new("publishers: acks/s", Kind::Throughput, self.acks_per_second),
+            Figure::p50("publishers: ack", self.ack),
+            Figure::p99("publishers: ack", self.ack),
+            Figure::new("nodes: acks/CPU-s", Kind::Throughput, self.acks_per_server_cpu_second),
+            Figure::new("nodes: elections", Kind::Incidents, self.elections),
+        ]
     }
 
     fn plots(rows: &[Self]) -> Vec<Plot> {

@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::delivery;
+use crate::report::figure::Figure;
 use crate::report::{self, Row, latency, ms, number, optional};
 
 #[derive(Clone, Debug, Serialize)]
@@ -40,5 +41,9 @@ impl Row for Measurement {
 
     fn violation(&self) -> Option<String> {
         self.0.violation()
+    }
+
+    fn compared(&self) -> Vec<Figure> {
+        self.0.compared()
     }
 }

@@ -1,5 +1,6 @@
 //! Reports: a table, JSON, or a page with plots.
 
+pub(crate) mod figure;
 mod html;
 pub(crate) mod page;
 pub(crate) mod plot;
@@ -15,6 +16,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
 
+use self::figure::Figure;
 use self::plot::Plot;
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
@@ -25,11 +27,19 @@ use crate::systems::{Clients, RunningSystem, Setup, System, SystemsUnderTest};
 pub(crate) trait Row: Serialize + Sized {
     const COLUMNS: &'static [&'static str];
 
+    /// How many of the first columns are aligned to the left.
+    const TEXT_COLUMNS: usize = 0;
+
     /// One cell per column.
     fn cells(&self) -> Vec<String>;
 
     /// An error that makes the values meaningless, if there was one.
     fn violation(&self) -> Option<String>;
+
+    /// The figures by which `released` compares two builds.
+    fn compared(&self) -> Vec<Figure> {
+        Vec::new()
+    }
 
     /// Further tables, for figures that don't fit into a row.
     fn details(_rows: &[Self]) -> Vec<Table> {
@@ -58,6 +68,9 @@ pub(crate) struct Report<P, R> {
     clients: Clients,
     parameters: P,
     pub(crate) rows: Vec<R>,
+    /// See [`Row::compared`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    compared: Vec<Figure>,
     /// Systems that are not installed or failed, with the reason.
     pub(crate) skipped: BTreeMap<&'static str, String>,
     /// Why `repl` could not be measured.
@@ -84,6 +97,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
             clients: setup.clients,
             parameters,
             rows: Vec::new(),
+            compared: Vec::new(),
             skipped: BTreeMap::new(),
             failures: Vec::new(),
         })
@@ -123,8 +137,9 @@ impl<P: Serialize, R: Row> Report<P, R> {
     ///
     /// # Errors
     /// It can't be written, or a row has an error.
-    pub(crate) fn finish(&self, output: &Output) -> Result<()> {
-        let text = if output.json { serde_json::to_string_pretty(self)? + "\n" } else { self.text() };
+    pub(crate) fn finish(mut self, output: &Output) -> Result<()> {
+        self.compared = self.rows.iter().flat_map(Row::compared).collect();
+        let text = if output.json { serde_json::to_string_pretty(&self)? + "\n" } else { self.text() };
         io::stdout().write_all(text.as_bytes()).context("can't print the report")?;
         if let Some(file) = &output.page {
             let page = html::page(self.mode, &self.header(), &self.tables(), &R::plots(&self.rows));
@@ -141,7 +156,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
     }
 
     pub(crate) fn table(&self) -> Table {
-        Table::new(R::COLUMNS, self.rows.iter().map(Row::cells).collect())
+        Table::new(R::COLUMNS, self.rows.iter().map(Row::cells).collect()).with_text_columns(R::TEXT_COLUMNS)
     }
 
     fn tables(&self) -> Vec<Table> {
@@ -199,14 +214,20 @@ impl<P, R> Report<P, R> {
 pub(crate) struct Table {
     headers: Vec<String>,
     lines: Vec<Vec<String>>,
+    text_columns: usize,
 }
 
 impl Table {
     pub(crate) fn new(headers: &[&str], lines: Vec<Vec<String>>) -> Self {
-        Self { headers: headers.iter().map(|header| (*header).to_owned()).collect(), lines }
+        Self { headers: headers.iter().map(|header| (*header).to_owned()).collect(), lines, text_columns: 0 }
     }
 
-    /// Plain text with right-aligned columns.
+    /// Aligns this many of the first columns to the left in plain text.
+    fn with_text_columns(self, text_columns: usize) -> Self {
+        Self { text_columns, ..self }
+    }
+
+    /// Plain text with aligned columns.
     pub(crate) fn text(&self) -> String {
         let width = |at: usize, header: &str| {
             let cells = self.lines.iter().filter_map(|line| line.get(at)).map(|cell| cell.chars().count());
@@ -215,7 +236,9 @@ impl Table {
         let widths: Vec<usize> = self.headers.iter().enumerate().map(|(at, header)| width(at, header)).collect();
         let mut text = String::new();
         for line in [&self.headers].into_iter().chain(&self.lines) {
-            let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:>width$}"));
+            let cells = line.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
+                if column < self.text_columns { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
+            });
             text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
             text.push('\n');
         }

@@ -20,7 +20,7 @@ const HIGHEST_PRIORITY: i32 = -20;
 
 /// Limits a process until this is dropped, or the process ends.
 #[derive(Debug)]
-pub(super) struct CpuLimit {
+pub(crate) struct CpuLimit {
     _lift: Sender<Infallible>,
 }
 
@@ -33,7 +33,7 @@ struct Limiter {
 }
 
 impl CpuLimit {
-    pub(super) fn apply(pid: u32, cores: f64) -> Result<Self> {
+    pub(crate) fn apply(pid: u32, cores: f64) -> Result<Self> {
         let id = Pid::from_raw(pid.try_into()?).context("the process id is zero")?;
         let process = pidfd_open(id, PidfdFlags::empty()).context("can't open a process to limit its CPU")?;
         let times = ThreadTimes::read(pid)?;

@@ -11,16 +11,19 @@ use rustix::process::Signal;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Duration, sleep};
 
 use super::clients::{write, write_identity};
+use super::cloud::{Cloud, Disk, Relay, Volume};
 use super::server::{START_TIMEOUT, Server, free_address};
 use super::{Clients, Setup};
 use crate::load::audience::Audience;
 use crate::meter::counts::Counters;
 use crate::wire::http::{self, Body, Connection};
 use crate::wire::{Client, PublishEndpoint, SubscribeEndpoint, SubscribedWhen, TOKEN_SECRET, token};
+
+const READY_FILE: &str = "ready.json";
 
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
@@ -50,6 +53,9 @@ struct Node {
     /// `None` while it is down.
     server: Option<Server>,
     ready: ReadyFile,
+    /// The volume is declared after the server, so that it is unmounted after the server has exited.
+    volume: Option<Volume>,
+    _relay: Option<Relay>,
 }
 
 /// The contents of the `--ready-file` that a node writes once it serves requests.
@@ -135,9 +141,20 @@ impl Cluster {
 
     /// Starts another node that doesn't vote, and waits until it serves.
     pub(crate) async fn add_learner(&mut self) -> Result<()> {
+        self.add_node(&["--learner"]).await
+    }
+
+    /// Starts another node that may vote, and waits until it is ready.
+    pub(crate) async fn add_voter(&mut self) -> Result<()> {
+        self.add_node(&[]).await?;
+        self.wait_until_ready(self.nodes.len() - 1).await
+    }
+
+    async fn add_node(&mut self, flags: &[&str]) -> Result<()> {
         let first = self.nodes.first().context("no such node")?;
         let dir = first.dir.with_file_name((self.nodes.len() + 1).to_string());
-        let node = Node::start(&first.setup, &dir, &["--join", &first.ready.peer, "--learner"]).await?;
+        let flags = [&["--join", first.ready.peer.as_str()], flags].concat();
+        let node = Node::start(&first.setup, &dir, &flags).await?;
         self.nodes.push(node);
         Ok(())
     }
@@ -145,6 +162,15 @@ impl Cluster {
     /// The directory that has the first node's `data`.
     pub(crate) fn first_dir(&self) -> Result<&Path> {
         Ok(&self.nodes.first().context("no such node")?.dir)
+    }
+
+    /// The nodes' imitated volumes, if they have any.
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.nodes.iter().filter_map(|node| node.volume.as_ref())
+    }
+
+    pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<()> {
+        self.server(number)?.signal(signal)
     }
 
     /// Kills a node without a shutdown.
@@ -185,8 +211,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Like [`Self::restart`], but doesn't wait until the node is ready.
+    pub(crate) fn restart_in_background(&mut self, number: usize) -> Result<()> {
+        let node = self.nodes.get_mut(number).context("no such node")?;
+        node.server = Some(spawn(&node.setup, &node.dir, &node.flags)?);
+        Ok(())
+    }
+
     pub(crate) fn version(&self) -> &str {
         self.nodes.first().map_or("", |node| node.ready.version.as_str())
+    }
+
+    pub(crate) fn pid(&self, number: usize) -> Result<u32> {
+        self.server(number).map(Server::pid)
     }
 
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
@@ -202,7 +239,7 @@ impl Cluster {
         Ok(sum)
     }
 
-    pub(super) async fn counters_of_each(&self) -> Result<Vec<Counters>> {
+    pub(crate) async fn counters_of_each(&self) -> Result<Vec<Counters>> {
         let mut each = Vec::new();
         for node in self.nodes.iter().filter(|node| node.server.is_some()) {
             each.push(node.counters().await?);
@@ -212,6 +249,11 @@ impl Cluster {
 
     pub(crate) async fn counters_of(&self, number: usize) -> Result<Counters> {
         self.nodes.get(number).context("no such node")?.counters().await
+    }
+
+    /// The Raft term of the first node.
+    pub(crate) async fn term(&self) -> Result<f64> {
+        Ok(self.counters_of(0).await?.get("raft_term"))
     }
 
     /// What a node has logged since its last start.
@@ -344,6 +386,10 @@ impl Cluster {
         Ok(all)
     }
 
+    fn server(&self, number: usize) -> Result<&Server> {
+        self.nodes.get(number).and_then(|node| node.server.as_ref()).context("the node is not running")
+    }
+
     /// Any running node.
     fn running(&self) -> Result<&Node> {
         self.nodes.iter().find(|node| node.server.is_some()).context("no node is running")
@@ -353,11 +399,32 @@ impl Cluster {
 impl Node {
     async fn start(setup: &Setup, dir: &Path, flags: &[&str]) -> Result<Self> {
         fs::create_dir(dir).with_context(|| format!("can't create {}", dir.display()))?;
-        let [listen, peer_listen] = [free_address()?, free_address()?].map(|address| address.to_string());
-        let listen = ["--listen", &listen, "--peer-listen", &peer_listen];
-        let flags: Vec<String> = flags.iter().chain(&listen).map(|flag| (*flag).to_owned()).collect();
+        let peer_listen = free_address()?;
+        let mut flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        flags.extend([format!("--listen={}", free_address()?), format!("--peer-listen={peer_listen}")]);
+
+        let Cloud { disk, rtt_ms } = setup.cloud;
+        let round_trip = Duration::from_secs_f64(rtt_ms / 1e3);
+        let relay = if round_trip.is_zero() { None } else { Some(Relay::start(peer_listen, round_trip).await?) };
+        flags.extend(relay.iter().map(|relay| format!("--advertise-peer={}", relay.address)));
+
+        let volume = if disk == Disk::Local {
+            None
+        } else {
+            let data_dir = dir.join("data");
+            Some(spawn_blocking(move || Volume::mount(disk, &data_dir)).await??)
+        };
+
         let (server, ready) = run(setup, dir, &flags).await?;
-        Ok(Self { setup: setup.clone(), dir: dir.to_owned(), flags, server: Some(server), ready })
+        Ok(Self {
+            setup: setup.clone(),
+            dir: dir.to_owned(),
+            flags,
+            server: Some(server),
+            ready,
+            volume,
+            _relay: relay,
+        })
     }
 
     async fn connect(&self) -> Result<Connection> {
@@ -399,7 +466,13 @@ fn backend(setup: &Setup) -> Client {
 
 /// Starts a node, and waits until it is ready.
 async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, ReadyFile)> {
-    let ready_file = dir.join("ready.json");
+    let mut server = spawn(setup, dir, flags)?;
+    let ready = server.wait_for("ready file", async || fs::read(dir.join(READY_FILE)).ok()).await?;
+    Ok((server, serde_json::from_slice(&ready).context("can't parse the ready file")?))
+}
+
+fn spawn(setup: &Setup, dir: &Path, flags: &[String]) -> Result<Server> {
+    let ready_file = dir.join(READY_FILE);
     let _ = fs::remove_file(&ready_file);
     let mut command = setup.command(&setup.repl);
     // Ignore the user's own settings.
@@ -409,7 +482,5 @@ async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Rea
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(&ready_file);
     command.env("REPL_LOG_LEVEL", "warn").args(["--log-format", "text"]).args(flags).args(&setup.flags);
     command.arg(MAX_TOPICS);
-    let mut server = Server::start(command, &dir.join("log"))?;
-    let ready = server.wait_for("ready file", async || fs::read(&ready_file).ok()).await?;
-    Ok((server, serde_json::from_slice(&ready).context("can't parse the ready file")?))
+    Server::start(command, &dir.join("log"))
 }

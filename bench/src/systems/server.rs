@@ -67,6 +67,10 @@ impl Server {
         self.child.id()
     }
 
+    pub(super) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
     /// Sends a signal, and waits for the exit.
     pub(super) fn stop(&mut self, signal: Signal) {
         if matches!(self.child.try_wait(), Ok(None)) && kill_process(Pid::from_child(&self.child), signal).is_ok() {
@@ -77,7 +81,7 @@ impl Server {
     /// Sends a signal, and waits for the exit without blocking.
     pub(super) async fn end(&mut self, signal: Signal) -> Result<()> {
         ensure!(self.child.try_wait()?.is_none(), "{} has exited by itself: {}", self.name, log_tail(&self.log));
-        kill_process(Pid::from_child(&self.child), signal)?;
+        self.signal(signal)?;
         let deadline = Instant::now() + READY_TIMEOUT;
         while self.child.try_wait()?.is_none() {
             ensure!(Instant::now() < deadline, "{} doesn't exit: {}", self.name, log_tail(&self.log));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-use super::Clients;
+use super::{Clients, Cloud};
 
 /// Where programs are, and where they run.
 #[derive(Clone, Debug)]
@@ -24,6 +24,7 @@ pub(crate) struct Setup {
     /// Whether to say when each measurement begins and ends, for `bench/profile`.
     pub(crate) profiler_markers: bool,
     pub(crate) clients: Clients,
+    pub(crate) cloud: Cloud,
     /// Further flags of `repl`.
     pub(crate) flags: Vec<String>,
     /// The header line with a token for asking `repl` about its cluster, if the flags make it need one.
@@ -44,6 +45,7 @@ impl Setup {
             pinned_core: None,
             profiler_markers: false,
             clients: Clients::default(),
+            cloud: Cloud::default(),
             flags: Vec::new(),
             authorization: String::new(),
             timeout: Duration::MAX,

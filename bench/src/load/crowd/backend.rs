@@ -121,6 +121,12 @@ impl Backend {
         lock(&self.refusals).clone()
     }
 
+    /// Whether the first node accepts a request. This ignores the backoff, whose random waits would hide when a node recovers.
+    pub(crate) async fn try_once(&self, call: &Call) -> bool {
+        let link = self.links.first().and_then(|links| links.first()).expect("there is a node");
+        link.fetch(call).await.is_ok_and(|response| response.status().is_success())
+    }
+
     /// Sends a request that is no part of the load, and parses the response.
     pub(super) async fn ask<T: DeserializeOwned>(&self, call: &Call) -> Result<T> {
         let mut reason = String::new();

@@ -69,12 +69,20 @@ pub(crate) struct Behaviour {
     pub(crate) protocol: Protocol,
     /// The time between the heartbeats of a stream.
     pub(crate) keep_alive: Duration,
-    /// Whether users have a session cookie instead of a token.
-    pub(crate) has_sessions: bool,
+    pub(crate) credentials: Credentials,
     /// Whether each stream has its own TLS connection. Users then reconnect without the [`Throttle`].
     pub(crate) has_own_connections: bool,
     pub(crate) event_sources: Percent,
     pub(crate) leavers: Percent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Credentials {
+    Token,
+    /// A cookie that the [`Application`] knows.
+    Session,
+    /// The user is a guest with an analytics cookie, and reads only the topic of their group.
+    UnrelatedCookie,
 }
 
 /// A share of the users, spread evenly over their numbers.
@@ -85,6 +93,8 @@ pub(crate) struct Percent(pub(crate) u8);
 #[derive(Clone, Debug)]
 pub(crate) enum Route {
     Nodes(Vec<SocketAddr>),
+    /// One node, over HTTP/1.1 without TLS.
+    PlainNode(SocketAddr),
     Proxy(SocketAddr),
     TlsProxy(SocketAddr),
 }
@@ -95,14 +105,16 @@ pub(crate) enum Arrival {
     Early,
     /// Users all come at once, and read their topics from the beginning.
     Late,
+    /// Users all come at once, and read only new messages.
+    WithoutHistory,
 }
 
 #[derive(Debug)]
 struct Received {
     /// Its two "publishers" are the user's [topics](Topics::of).
     checker: SequenceChecker,
-    /// A user who has left or given up is not expected to get further messages.
-    is_gone: bool,
+    /// No messages are expected for a user who has not arrived, has left or has given up.
+    is_present: bool,
 }
 
 impl Crowd {
@@ -111,11 +123,11 @@ impl Crowd {
             Route::Nodes(nodes) if !behaviour.has_own_connections => {
                 topics.users.div_ceil(Multiplexer::REQUESTS_MAX) * nodes.len()
             }
-            Route::Nodes(_) | Route::TlsProxy(_) => topics.users,
+            Route::Nodes(_) | Route::PlainNode(_) | Route::TlsProxy(_) => topics.users,
             // The proxy inherits the limit, and needs two for each stream.
             Route::Proxy(_) => 2 * topics.users,
         })?;
-        let nothing = |_| Mutex::new(Received { checker: SequenceChecker::new(2), is_gone: false });
+        let nothing = |_| Mutex::new(Received { checker: SequenceChecker::new(2), is_present: false });
         Ok(Self {
             topics,
             behaviour,
@@ -150,7 +162,7 @@ impl Crowd {
         let turns = Arc::new(Semaphore::new(match arrival {
             Arrival::Early if self.behaviour.has_own_connections => CONNECTING_MAX,
             Arrival::Early => ARRIVING_MAX,
-            Arrival::Late => users.len(),
+            Arrival::Late | Arrival::WithoutHistory => users.len(),
         }));
         for first in users.clone().step_by(Multiplexer::REQUESTS_MAX) {
             let shared_links = self.route.links(&client)?;
@@ -192,7 +204,7 @@ impl Crowd {
     /// The streams that are known to be live on this node. Behind a proxy, users don't know their node.
     pub(crate) fn live_on(&self, node: usize) -> usize {
         match self.route {
-            Route::Nodes(_) => *self.tally().live_on(node),
+            Route::Nodes(_) | Route::PlainNode(_) => *self.tally().live_on(node),
             Route::Proxy(_) | Route::TlsProxy(_) => 0,
         }
     }
@@ -217,7 +229,7 @@ impl Crowd {
     fn expecting(&self, published: &[u64]) -> impl Iterator<Item = (MutexGuard<'_, Received>, [u64; 2])> {
         self.received.iter().map(lock).enumerate().map(move |(user, received)| {
             let all = self.topics.of(user).map(|topic| published.get(topic).copied().unwrap_or(0));
-            let expected = if received.is_gone { [0; 2] } else { all };
+            let expected = if received.is_present { all } else { [0; 2] };
             (received, expected)
         })
     }
@@ -234,14 +246,14 @@ impl Route {
     fn addresses(&self) -> &[SocketAddr] {
         match self {
             Self::Nodes(nodes) => nodes,
-            Self::Proxy(proxy) | Self::TlsProxy(proxy) => std::slice::from_ref(proxy),
+            Self::PlainNode(address) | Self::Proxy(address) | Self::TlsProxy(address) => std::slice::from_ref(address),
         }
     }
 
     fn client(&self) -> Client {
         match self {
             Self::Nodes(_) | Self::TlsProxy(_) => Client::http2(),
-            Self::Proxy(_) => Client::default(),
+            Self::PlainNode(_) | Self::Proxy(_) => Client::default(),
         }
     }
 

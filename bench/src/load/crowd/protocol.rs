@@ -7,9 +7,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::Arrival;
 use super::events::Event;
 use super::topics::{Payload, Topics};
+use super::{Arrival, Credentials};
 use crate::wire::{Call, TOKEN_SECRET, token};
 
 pub(super) const JSON: &str = "application/json";
@@ -37,7 +37,7 @@ pub(super) enum Position {
 pub(super) struct Page {
     pub(super) user: usize,
     pub(super) arrival: Arrival,
-    pub(super) has_session: bool,
+    pub(super) credentials: Credentials,
     /// An `EventSource` can't set headers or change its URL.
     pub(super) is_event_source: bool,
 }
@@ -165,7 +165,8 @@ impl Position {
     }
 }
 
-fn request_repl(page: Page, subject: &str, topics: &[String], cursor: &str) -> Call {
+fn request_repl(page: Page, subject: &str, [own, group]: &[String; 2], cursor: &str) -> Call {
+    let topics = if page.credentials == Credentials::UnrelatedCookie { vec![group] } else { vec![own, group] };
     let mut query: Vec<_> = topics.iter().map(|topic| format!("topic={topic}")).collect();
     let mut headers = Vec::new();
     let mut after = (page.arrival == Arrival::Late).then_some("earliest");
@@ -177,13 +178,12 @@ fn request_repl(page: Page, subject: &str, topics: &[String], cursor: &str) -> C
     query.extend(after.map(|after| format!("after={after}")));
 
     let token = || token(subject, json!({ "repl": { "subscribe": topics } }));
-    if page.has_session {
-        headers.push(("cookie", format!("session={subject}")));
-    } else if page.is_event_source {
-        headers.push(("cookie", format!("__Secure-repl_token={}", token())));
-    } else {
-        headers.push(("authorization", format!("Bearer {}", token())));
-    }
+    headers.push(match page.credentials {
+        Credentials::Token if page.is_event_source => ("cookie", format!("__Secure-repl_token={}", token())),
+        Credentials::Token => ("authorization", format!("Bearer {}", token())),
+        Credentials::Session => ("cookie", format!("session={subject}")),
+        Credentials::UnrelatedCookie => ("cookie", format!("visitor={subject}")),
+    });
     Call { headers, ..Call::get(format!("/sse?{}", query.join("&"))) }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::meter::histogram::Latencies;
+use crate::meter::histogram::{Latencies, Summary};
 
 /// Longer waits are recorded as this.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -19,6 +19,8 @@ pub(crate) struct Tally {
     pub(crate) present: usize,
     /// The users who have no live stream. During a recheck, a user counts only once an attempt has failed.
     pub(crate) waiting: usize,
+    /// The users who have had a live stream.
+    pub(crate) served: usize,
     /// By address: the streams that have caught up, and have not begun to move.
     pub(crate) live: Vec<usize>,
     pub(crate) attempts: Attempts,
@@ -62,6 +64,7 @@ impl Tally {
         Self {
             present: 0,
             waiting: 0,
+            served: 0,
             live: vec![0; addresses],
             attempts: Attempts::default(),
             closed_for_good: 0,
@@ -80,6 +83,16 @@ impl Tally {
         self.returns = Latencies::up_to(WAIT_MAX);
         self.returns_since = now;
         self.to_connected = Timeliness::default();
+    }
+
+    /// Like `returns`, but includes the users who are still waiting, as if they had waited since `returns_since`.
+    pub(crate) fn waits(&self) -> Summary {
+        let mut waits = self.returns.clone();
+        let waited_us = u64::try_from(self.returns_since.elapsed().as_micros()).unwrap_or(u64::MAX);
+        for _ in 0..self.waiting {
+            waits.record(waited_us);
+        }
+        waits.summary()
     }
 
     /// Records a message for a user who was connected when it was due.

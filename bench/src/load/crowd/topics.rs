@@ -38,6 +38,10 @@ impl Topics {
         Self { users, groups: GROUPS_MAX.min(users) }
     }
 
+    pub(crate) fn with_one_group(users: usize) -> Self {
+        Self { users, groups: 1 }
+    }
+
     pub(super) fn count(self) -> usize {
         self.users + self.groups
     }

@@ -78,11 +78,11 @@ enum End {
 
 impl User {
     pub(super) fn new(crowd: Arc<Crowd>, user: usize, arrival: Arrival, turn: OwnedSemaphorePermit) -> Self {
-        let Behaviour { protocol, has_sessions, event_sources, .. } = crowd.behaviour;
+        let Behaviour { protocol, credentials, event_sources, .. } = crowd.behaviour;
         crowd.tally().present += 1;
         crowd.tally().waiting += 1;
-        Self {
-            page: Page { user, arrival, has_session: has_sessions, is_event_source: event_sources.includes(user) },
+        let user = Self {
+            page: Page { user, arrival, credentials, is_event_source: event_sources.includes(user) },
             state: State::Waiting { since: Instant::now() },
             transitions: Vec::new(),
             position: protocol.start(),
@@ -91,7 +91,9 @@ impl User {
             turn: Some(turn),
             moving: None,
             crowd,
-        }
+        };
+        user.received().is_present = true;
+        user
     }
 
     /// Returns only if the page gives up.
@@ -231,8 +233,9 @@ impl User {
     }
 
     fn record_live(&mut self, node: usize) {
-        self.turn = None;
+        let is_first_stream = self.turn.take().is_some();
         let mut tally = self.crowd.tally();
+        tally.served += usize::from(is_first_stream);
         match self.state {
             State::Waiting { since } => {
                 tally.record_return(since);
@@ -274,7 +277,7 @@ impl User {
 
 impl Drop for User {
     fn drop(&mut self) {
-        self.received().is_gone = true;
+        self.received().is_present = false;
         let mut tally = self.crowd.tally();
         tally.present -= 1;
         match self.state {
@@ -302,7 +305,7 @@ mod tests {
     use tokio::sync::Semaphore;
     use tokio::time::timeout;
 
-    use super::super::{Percent, Protocol, Route, Topics};
+    use super::super::{Credentials, Percent, Protocol, Route, Topics};
     use super::*;
 
     /// The topics of the only user.
@@ -313,7 +316,7 @@ mod tests {
         let behaviour = Behaviour {
             protocol,
             keep_alive: Duration::ZERO,
-            has_sessions: false,
+            credentials: Credentials::Token,
             has_own_connections: false,
             event_sources: Percent(100),
             leavers: Percent(0),

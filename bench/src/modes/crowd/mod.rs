@@ -14,7 +14,7 @@ use self::run::Run;
 use self::scenario::OVERLOAD_LEAVERS;
 pub(crate) use self::scenario::Scenario;
 use self::verdict::Measurement;
-use crate::load::crowd::{Behaviour, Capacity, Percent, Protocol};
+use crate::load::crowd::{Behaviour, Capacity, Credentials, Percent, Protocol};
 use crate::meter::affinity;
 use crate::print_progress;
 use crate::report::{self, Report};
@@ -90,7 +90,7 @@ impl Options {
         Ok(Behaviour {
             protocol,
             keep_alive: Duration::from_secs(self.keep_alive_seconds as u64),
-            has_sessions: self.scenario == Scenario::SignIn,
+            credentials: if self.scenario == Scenario::SignIn { Credentials::Session } else { Credentials::Token },
             has_own_connections: self.tls_per_user.is_some(),
             event_sources: if self.proxy.is_some() { self.event_sources } else { Percent(0) },
             leavers: if self.scenario == Scenario::Overload { OVERLOAD_LEAVERS } else { self.leavers },

@@ -11,7 +11,7 @@ use super::Options;
 use super::phase::{Mark, Peak, Phase};
 use super::scenario::STORM;
 use super::verdict::{Measurement, Outage, Outcome, Recovery, unexcused};
-use crate::load::crowd::{Application, Arrival, Backend, Crowd, PresenceLog, Topics};
+use crate::load::crowd::{Application, Arrival, Backend, Credentials, Crowd, PresenceLog, Topics};
 use crate::load::threads::LoadRuntime;
 use crate::modes::sleep_seconds;
 use crate::print_progress;
@@ -54,7 +54,7 @@ impl<'a> Run<'a> {
         let behaviour = options.behaviour(system)?;
         let user_threads = LoadRuntime::start("users")?;
         let backend_threads = LoadRuntime::start("backend")?;
-        let application = if behaviour.has_sessions {
+        let application = if behaviour.credentials == Credentials::Session {
             Some(Application::start(options.application, backend_threads.handle()).await?)
         } else {
             None

@@ -6,10 +6,12 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::phase::Phase;
+use super::scenario::STORM;
 use crate::load::crowd::{Refusal, Timeliness, Usage};
 use crate::load::sequence::DeliveryErrors;
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
+use crate::report::figure::{Figure, Kind};
 use crate::report::{Row, Table, count, ms, number, optional};
 use crate::systems::System;
 
@@ -229,6 +231,27 @@ impl Row for Measurement {
             .chain(self.unfinished.iter().map(|what| format!("waited in vain for {what}")))
             .collect();
         (!broken.is_empty()).then(|| format!("{} users: {}", count(self.users), broken.join("; ")))
+    }
+
+    fn compared(&self) -> Vec<Figure> {
+        let Outcome::Kill { dropped, .. } = self.outcome else { return Vec::new() };
+        let Some(storm) = self.phases.iter().find(|phase| phase.name == STORM) else { return Vec::new() };
+        let Timeliness { delivered, late } = self.to_connected.unwrap_or_default();
+        let late_percent = 100.0 * ratio(to_f64(late), to_f64(delivered));
+        let [median_wait, longest_wait] = Figure::waits("returning users", self.recovery.returns);
+
+        vec![
+            Figure::new("connected users: messages over 1 s late, %", Kind::Count, late_percent),
+            Figure::new("connected users: streams lost", Kind::Incidents, to_f64(dropped)),
+            median_wait,
+            longest_wait,
+            Figure::new("returning users: false leaves", Kind::Incidents, to_f64(self.left.unwrap_or(0))),
+            Figure::new("publishers: slowest ack, s", Kind::Seconds, self.storm_ack_seconds.unwrap_or(0.0)),
+            Figure::new("publishers: requests refused", Kind::Count, to_f64(self.refused as u64)),
+            Figure::new("nodes: elections", Kind::Incidents, storm.elections + self.elections_without_fault),
+            Figure::new("nodes: peak memory, MB", Kind::Cost, self.peak_gb * 1e3),
+            Figure::new("all: normal after, s", Kind::Seconds, storm.seconds),
+        ]
     }
 
     fn details(rows: &[Self]) -> Vec<Table> {

@@ -1,0 +1,145 @@
+//! `released`: runs two builds of `repl` in turn through the same situations, and marks each figure that is clearly worse
+//! in the new one.
+//!
+//! Each run is a child process, so that it inherits no threads, connections or memory from the run before it.
+
+mod comparison;
+mod situation;
+mod verdict;
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use serde::{Deserialize, Serialize};
+
+use self::comparison::Comparison;
+pub(crate) use self::situation::Situation;
+use self::verdict::{RUNS_TO_CONFIRM, Verdict};
+use crate::meter::affinity;
+use crate::print_progress;
+use crate::report::Report;
+use crate::report::figure::Figure;
+use crate::systems::{Setup, System};
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Options {
+    #[serde(skip)]
+    pub(crate) setup: Setup,
+    pub(crate) old: PathBuf,
+    pub(crate) new: PathBuf,
+    #[serde(skip)]
+    pub(crate) situations: Vec<Situation>,
+    /// A situation is not repeated if the whole comparison would then take longer than this.
+    pub(crate) time_limit_seconds: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Side {
+    Old,
+    New,
+}
+
+/// The runs of one situation.
+struct Series {
+    situation: Situation,
+    comparisons: Vec<Comparison>,
+    failures: Vec<anyhow::Error>,
+    longest_round: Duration,
+}
+
+/// The part of a mode's JSON report that is read here.
+#[derive(Default, Deserialize)]
+struct RunReport {
+    compared: Vec<Figure>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<Report<Options, Comparison>> {
+    for program in [&options.old, &options.new] {
+        ensure!(program.is_file(), "there is no server at {}", program.display());
+    }
+    let mut report = Report::begin("released", &options.setup, options.clone())?;
+    let deadline = Instant::now() + Duration::from_secs_f64(options.time_limit_seconds);
+
+    // Other situations run between the rounds of each, so a busy minute of the machine is unlikely to affect them all.
+    let mut all_series: Vec<_> = options.situations.iter().copied().map(Series::new).collect();
+    for round in 0..RUNS_TO_CONFIRM {
+        for series in &mut all_series {
+            let has_time = Instant::now() + series.longest_round <= deadline;
+            if round == 0 || (series.is_suspected() && has_time) {
+                series.run_round(options, round)?;
+            }
+        }
+    }
+
+    for series in all_series {
+        report.rows.extend(series.comparisons);
+        for failure in series.failures {
+            report.add(System::Repl, Err(failure));
+        }
+    }
+    Ok(report)
+}
+
+impl Series {
+    fn new(situation: Situation) -> Self {
+        Self { situation, comparisons: Vec::new(), failures: Vec::new(), longest_round: Duration::ZERO }
+    }
+
+    fn is_suspected(&self) -> bool {
+        self.comparisons.iter().any(|comparison| comparison.verdict == Verdict::Suspected)
+    }
+
+    /// Runs both programs, which take turns to go first.
+    fn run_round(&mut self, options: &Options, round: usize) -> Result<()> {
+        let began = Instant::now();
+        let order = if round.is_multiple_of(2) { [Side::Old, Side::New] } else { [Side::New, Side::Old] };
+        for side in order {
+            self.run_once(options, side)?;
+        }
+
+        self.longest_round = self.longest_round.max(began.elapsed());
+        let seconds = began.elapsed().as_secs();
+        print_progress(format_args!("released: {}, round {}: {seconds} s", self.situation.name, round + 1));
+        Ok(())
+    }
+
+    fn run_once(&mut self, options: &Options, side: Side) -> Result<()> {
+        let program = match side {
+            Side::Old => &options.old,
+            Side::New => &options.new,
+        };
+        let mut command = Command::new(env::current_exe()?);
+        command.args(self.situation.command.split(' ')).arg("--json");
+        command.arg("--repl").arg(program).arg("--dir").arg(&options.setup.dir);
+        if self.situation.is_pinned {
+            let core = options.setup.pinned_core.map_or_else(affinity::last_core, Ok)?;
+            command.arg(format!("--pin={core}"));
+        }
+
+        let output = command.output().context("can't start a run")?;
+        let RunReport { compared } = serde_json::from_slice(&output.stdout).unwrap_or_default();
+
+        if !output.status.success() || compared.is_empty() {
+            let log = String::from_utf8_lossy(&output.stderr);
+            let reason = log.split_once("error: ").map_or(&*log, |(_progress, reason)| reason).trim();
+            let failure = anyhow!("{} with {}: {reason}", self.situation.name, program.display());
+            print_progress(format_args!("{failure}"));
+
+            // The old release may break a promise that the new one keeps. Its figures can still be compared.
+            if side == Side::New || compared.is_empty() {
+                self.failures.push(failure);
+            }
+        }
+
+        for figure in compared {
+            match self.comparisons.iter_mut().find(|comparison| comparison.figure == figure.name) {
+                Some(comparison) => comparison.add(side, figure.value),
+                None => self.comparisons.push(Comparison::new(self.situation.name, side, figure)),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! `volume`: how much the nodes' background work delays publishes on a slow volume.
+//!
+//! A phase lasts until its work has finished. If it had a fixed length, a node could look fast by postponing the work.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use http::Method;
+use serde::Serialize;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, timeout};
+
+use super::sleep_seconds;
+use crate::load::requests::{Requests, publish, random_text};
+use crate::meter::counts::{Counters, to_f64};
+use crate::meter::histogram::Summary;
+use crate::print_progress;
+use crate::report::figure::{Figure, Kind};
+use crate::report::{Report, Row, latency, number, optional};
+use crate::systems::{Cloud, Cluster, Setup, System, SystemsUnderTest, Volume};
+use crate::wire::Call;
+
+const FLAGS: &[&str] =
+    &["--auto-create", "--max-creation-rate=1000000", "--log-level=warn,repl::consensus::disk::checkpoint=debug"];
+
+/// This leaves room for the requests that pile up during a stall.
+const CONNECTIONS_MAX: usize = 5_000;
+
+const TOPICS: usize = 5_000;
+const STORED_VALUE_BYTES: usize = 1_000;
+
+/// The messages in a request that fills the store, and in one that is sent to cause checkpoints.
+const FILL_BATCH: usize = 500;
+const WRITE_BATCH: usize = 20;
+
+const CHECKPOINTS: usize = 2;
+const POLL_SECONDS: f64 = 0.25;
+
+/// The default of `--checkpoint-bytes`.
+const CHECKPOINT_BYTES: f64 = 16.0 * 1024.0 * 1024.0;
+
+/// A node stops compacting when its deleted data is at most one segment plus this share of its live data.
+const TOLERATED_DEAD_SHARE: f64 = 0.25;
+const SEGMENT_BYTES: f64 = 16.0 * 1024.0 * 1024.0;
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Options {
+    #[serde(skip)]
+    pub(crate) under_test: SystemsUnderTest,
+    #[serde(flatten)]
+    pub(crate) cloud: Cloud,
+    pub(crate) phases: Vec<Phase>,
+    /// The size of the messages that are stored before the first phase.
+    pub(crate) megabytes: usize,
+    /// The measured publishes per second.
+    pub(crate) rate: f64,
+    /// Megabytes of further messages per second in [`Phase::Checkpoints`].
+    pub(crate) write_rate: f64,
+    /// The share of the topics that [`Phase::Compaction`] deletes.
+    pub(crate) deleted_percent: u8,
+    /// The length of [`Phase::Quiet`], and of the rest before the first phase.
+    pub(crate) seconds: f64,
+    /// The timeout of each phase.
+    pub(crate) patience_seconds: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Phase {
+    Quiet,
+    /// Messages are written until the first node has taken two checkpoints.
+    Checkpoints,
+    /// A new node joins, and becomes ready.
+    Join,
+    /// Topics are deleted, and all nodes compact their files.
+    Compaction,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Measurement {
+    system: System,
+    phase: Phase,
+    seconds: f64,
+    ack: Summary,
+    longest_checkpoint_seconds: Option<f64>,
+    /// What the newest node wrote to its volume. This is unknown on the local disk.
+    written_mb: Option<f64>,
+    elections: f64,
+}
+
+struct Run<'a> {
+    options: &'a Options,
+    system: System,
+    cluster: &'a mut Cluster,
+    leader: Requests,
+}
+
+pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
+    let mut report = Report::begin("volume", &options.under_test.setup, options.clone())?;
+    for system in report.installed_systems(&options.under_test) {
+        if let Err(error) = Box::pin(measure(options, system, &mut report)).await {
+            report.add(system, Err(error));
+        }
+    }
+    Ok(report)
+}
+
+async fn measure(options: &Options, system: System, report: &mut Report<Options, Measurement>) -> Result<()> {
+    let setup = Setup { cloud: options.cloud, ..options.under_test.with_flags(FLAGS).setup };
+    let mut running = system.start(&setup, CONNECTIONS_MAX).await?;
+    report.version(&running);
+    let cluster = running.cluster.as_mut().context("repl is a cluster")?;
+    let leader = Requests::to(cluster.addresses().remove(cluster.leader().await?))?;
+    let mut run = Run { options, system, cluster, leader };
+
+    print_progress(format_args!("volume: {}, storing {} MB", system.name(), options.megabytes));
+    run.fill().await?;
+
+    for phase in &options.phases {
+        let what = format!("volume: {}, {}", system.name(), phase.name());
+        print_progress(format_args!("{what}"));
+        let measured = timeout(Duration::from_secs_f64(options.patience_seconds), Box::pin(run.measure(*phase))).await;
+        report.rows.push(measured.context("timed out").flatten().context(what)?);
+    }
+    Ok(())
+}
+
+impl Run<'_> {
+    /// Stores the messages at the speed of the local disk.
+    async fn fill(&self) -> Result<()> {
+        self.cluster.volumes().try_for_each(|volume| volume.set_throttled(false))?;
+        for _ in 0..self.options.megabytes * 1_000_000 / (FILL_BATCH * STORED_VALUE_BYTES) {
+            self.leader.send(&self.batch(FILL_BATCH)).await?;
+        }
+
+        sleep_seconds(self.options.seconds).await;
+        self.drop_caches()?;
+        self.cluster.volumes().try_for_each(|volume| volume.set_throttled(true))
+    }
+
+    async fn measure(&mut self, phase: Phase) -> Result<Measurement> {
+        self.drop_caches()?;
+        let term = self.cluster.term().await?;
+        let earlier_checkpoints = self.cluster.checkpoints_ms().len();
+        let written_before = if phase == Phase::Join { 0 } else { self.written_bytes()?.unwrap_or(0) };
+
+        let began = Instant::now();
+        let leader = self.leader.clone();
+        let (ack, ()) = leader.during(self.options.rate, publish, Box::pin(self.work(phase))).await?;
+        let seconds = began.elapsed().as_secs_f64();
+
+        let checkpoints_ms = self.cluster.checkpoints_ms().split_off(earlier_checkpoints);
+        Ok(Measurement {
+            system: self.system,
+            phase,
+            seconds,
+            ack,
+            longest_checkpoint_seconds: checkpoints_ms.into_iter().reduce(f64::max).map(|ms| ms / 1e3),
+            written_mb: self.written_bytes()?.map(|bytes| to_f64(bytes - written_before) / 1e6),
+            elections: self.cluster.term().await? - term,
+        })
+    }
+
+    async fn work(&mut self, phase: Phase) -> Result<()> {
+        match phase {
+            Phase::Quiet => sleep_seconds(self.options.seconds).await,
+            Phase::Checkpoints => self.write_until_checkpoints().await?,
+            Phase::Join => self.cluster.add_voter().await?,
+            Phase::Compaction => self.delete_and_compact().await?,
+        }
+        Ok(())
+    }
+
+    async fn write_until_checkpoints(&self) -> Result<()> {
+        let wanted = self.cluster.checkpoints_ms().len() + CHECKPOINTS;
+        let checkpoints = async {
+            while self.cluster.checkpoints_ms().len() < wanted {
+                sleep_seconds(POLL_SECONDS).await;
+            }
+            Ok(())
+        };
+
+        let batches_per_second = self.options.write_rate * 1e6 / to_f64((WRITE_BATCH * STORED_VALUE_BYTES) as u64);
+        self.leader.during(batches_per_second, || self.batch(WRITE_BATCH), checkpoints).await.map(drop)
+    }
+
+    async fn delete_and_compact(&self) -> Result<()> {
+        // A checkpoint has yet to add the latest messages to the store.
+        let kept_share = 1.0 - f64::from(self.options.deleted_percent) / 100.0;
+        let live_bytes_max = live_bytes(&self.cluster.counters_of(0).await?) * kept_share + CHECKPOINT_BYTES;
+
+        let delete = Call { method: Method::DELETE, ..Call::get("/topics?match=deleted:*".to_owned()) };
+        self.leader.send(&delete).await?;
+        while !self.cluster.counters_of_each().await?.iter().all(|node| has_compacted(node, live_bytes_max)) {
+            sleep_seconds(POLL_SECONDS).await;
+        }
+        Ok(())
+    }
+
+    /// A publish to random topics, so that each file has messages that will be deleted and others that stay.
+    fn batch(&self, messages: usize) -> Call {
+        let line = |_| {
+            let topic = fastrand::usize(..TOPICS);
+            let prefix = if topic % 100 < usize::from(self.options.deleted_percent) { "deleted" } else { "kept" };
+            format!(r#"{{"topic":"{prefix}:{topic}","value":"{}"}}"#, random_text(STORED_VALUE_BYTES)) + "\n"
+        };
+        Call::post("/messages", "application/x-ndjson", (0..messages).map(line).collect())
+    }
+
+    fn drop_caches(&self) -> Result<()> {
+        block_in_place(|| self.cluster.volumes().try_for_each(Volume::drop_cache))
+    }
+
+    fn written_bytes(&self) -> Result<Option<u64>> {
+        self.cluster.volumes().last().map(Volume::written_bytes).transpose()
+    }
+}
+
+fn has_compacted(node: &Counters, live_bytes_max: f64) -> bool {
+    let has_recorded_deletion = live_bytes(node) <= live_bytes_max;
+    has_recorded_deletion && node.get("store_dead_bytes") <= SEGMENT_BYTES + live_bytes(node) * TOLERATED_DEAD_SHARE
+}
+
+fn live_bytes(node: &Counters) -> f64 {
+    node.get("store_disk_bytes") - node.get("store_dead_bytes")
+}
+
+impl Phase {
+    pub(crate) const ALL: [Self; 4] = [Self::Quiet, Self::Checkpoints, Self::Join, Self::Compaction];
+
+    /// The name on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Quiet => "quiet",
+            Self::Checkpoints => "checkpoints",
+            Self::Join => "join",
+            Self::Compaction => "compaction",
+        }
+    }
+}
+
+impl Row for Measurement {
+    const COLUMNS: &'static [&'static str] =
+        &["system", "phase", "s", "ack p50 ms", "p99 ms", "max ms", "longest checkpoint s", "written MB", "elections"];
+
+    fn cells(&self) -> Vec<String> {
+        let start = [self.system.name().to_owned(), self.phase.name().to_owned(), number(self.seconds)];
+        let end = [optional(self.longest_checkpoint_seconds), optional(self.written_mb), self.elections.to_string()];
+        [start, latency(&self.ack), end].concat()
+    }
+
+    /// A failed request ends the measurement, so it has no row.
+    fn violation(&self) -> Option<String> {
+        None
+    }
+
+    fn compared(&self) -> Vec<Figure> {
+        let ack = format!("publishers, {}: ack", self.phase.name());
+        let mut figures = vec![Figure::p99(&ack, self.ack), Figure::max(&ack, self.ack)];
+        match self.phase {
+            Phase::Quiet => figures.push(Figure::p50(&ack, self.ack)),
+            Phase::Checkpoints => {
+                let seconds = self.longest_checkpoint_seconds.unwrap_or_default();
+                figures.push(Figure::new("nodes: longest checkpoint, s", Kind::Seconds, seconds));
+            }
+            Phase::Join => {
+                figures.push(Figure::new("new node: ready after, s", Kind::Seconds, self.seconds));
+                figures.extend(self.written_mb.map(|mb| Figure::new("new node: written, MB", Kind::Cost, mb)));
+            }
+            Phase::Compaction => figures.push(Figure::new("nodes: compacted after, s", Kind::Seconds, self.seconds)),
+        }
+        figures
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_has_not_finished_before_it_has_begun() {
+        for (disk_mb, dead_mb, expected) in [(600, 0, false), (600, 100, false), (600, 200, false), (510, 110, true)] {
+            let node = Counters::parse(&format!("store_disk_bytes {disk_mb}e6\nstore_dead_bytes {dead_mb}e6"));
+            assert_eq!(has_compacted(&node, 420e6), expected, "{dead_mb} of {disk_mb} MB are deleted");
+        }
+    }
+}
