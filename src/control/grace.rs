@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::ClusterState;
 use super::readiness::serves_streams;
-use super::timing::{DOWN_AFTER, RETURN_SHORT};
+use super::timing::{DOWN_AFTER, RETURN_SHORT, return_time_after};
 use crate::domain::NodeId;
 
 /// An outage counts as over only after this node has served streams again for this long. A node that was suspended
@@ -36,7 +36,7 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 pub(crate) struct Grace {
     /// The value of `--presence-grace`.
     period: Duration,
-    /// The return time if a node is silent, or after an outage of [`DOWN_AFTER`].
+    /// The return time if a node is silent, or after streams were refused for [`DOWN_AFTER`].
     long: Duration,
     /// The time of the last call of `step`.
     observed: Instant,
@@ -58,6 +58,8 @@ pub(crate) struct Grace {
 struct Outage {
     began: Instant,
     last_seen: Instant,
+    /// The part of the outage in which this node was suspended.
+    paused: Duration,
 }
 
 #[derive(Debug)]
@@ -99,19 +101,23 @@ impl Grace {
         let ClusterState { now, ref local, .. } = *cluster;
         let pause = local.paused.saturating_sub(mem::replace(&mut self.paused, local.paused));
         if serves_streams(cluster).is_err() || local.is_loading || pause >= DOWN_AFTER {
-            let began = self.outage.map_or(self.observed, |outage| outage.began);
-            self.outage = Some(Outage { began, last_seen: now });
+            let outage =
+                self.outage.get_or_insert(Outage { began: self.observed, last_seen: now, paused: Duration::ZERO });
+            outage.last_seen = now;
+            outage.paused += pause;
         }
+
         self.observed = now;
         self.observe_queues(cluster);
         self.observe_nodes(&contacts(cluster, with_members), now);
+
         // A node that only the last leader could reach is cut off from now on.
         if mem::replace(&mut self.term, local.raft.term) != local.raft.term {
             self.postpone_all(now + self.return_time());
         }
-        let Outage { began, last_seen } =
-            self.outage.take_if(|outage| now - outage.last_seen >= OUTAGE_SETTLES_AFTER)?;
-        let back_by = now + if last_seen - began >= DOWN_AFTER { self.long } else { self.return_time() };
+
+        let outage = self.outage.take_if(|outage| now - outage.last_seen >= OUTAGE_SETTLES_AFTER)?;
+        let back_by = now + self.return_time_after_outage(outage);
         self.postpone_all(back_by);
         Some(back_by + self.period)
     }
@@ -170,6 +176,15 @@ impl Grace {
     /// may try that node first and wait for a timeout.
     fn return_time(&self) -> Duration {
         if self.nodes.values().any(|node| node.contact == Contact::Silent) { self.long } else { RETURN_SHORT }
+    }
+
+    fn return_time_after_outage(&self, outage: Outage) -> Duration {
+        // Refused clients soon reach their longest backoff, whereas the requests to a suspended node just wait.
+        let refused_for = (outage.last_seen - outage.began).saturating_sub(outage.paused);
+        if refused_for >= DOWN_AFTER {
+            return self.long;
+        }
+        return_time_after(outage.paused, self.long).max(self.return_time())
     }
 
     fn postpone_all(&mut self, back_by: Instant) {
@@ -295,11 +310,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_an_outage() {
-        let mut scenario = Scenario::new("uuu");
-        scenario.cluster.now += DOWN_AFTER;
-        scenario.cluster.local.paused += DOWN_AFTER;
-        assert_eq!(scenario.run(2), Some(60));
+    fn the_return_time_after_a_pause_grows_with_the_pause() {
+        for (nodes, pause, return_time) in [("uuu", 3, 15), ("uuu", 6, 18), ("uuu", 500, 60), ("uuq", 6, 60)] {
+            let mut scenario = Scenario::new(nodes);
+            scenario.cluster.now += pause * SECOND;
+            scenario.cluster.local.paused += pause * SECOND;
+            assert_eq!(scenario.run(2), Some(return_time), "{nodes}, {pause} s");
+        }
     }
 
     #[test]

@@ -35,6 +35,14 @@ pub(crate) fn long_return_time(keep_alive: Duration) -> Duration {
     RETURN_LONG + (2 * keep_alive).saturating_sub(CLIENT_SILENCE_MAX)
 }
 
+/// How long a client may take to return after its requests have gone unserved for `disruption`. Its backoff grows with
+/// each failure, so only a long disruption needs `longest`.
+pub(crate) fn return_time_after(disruption: Duration, longest: Duration) -> Duration {
+    // A backoff is about as long as all earlier ones together. If the client then tries a dead node, the next one is
+    // twice as long.
+    (3 * disruption).min(longest).max(RETURN_SHORT)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

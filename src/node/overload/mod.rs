@@ -31,7 +31,7 @@ use tracing::warn;
 use self::queue::AdmissionQueue;
 pub(crate) use self::queue::CpuPermit;
 use crate::control::report::HealthReport;
-use crate::control::timing::{RETURN_LONG, RETURN_SHORT};
+use crate::control::timing::{RETURN_LONG, RETURN_SHORT, return_time_after};
 use crate::platform::process_cpu_time;
 use crate::task;
 
@@ -48,8 +48,8 @@ const STREAM_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A node counts as overloaded once a client has waited this long. Proxies and health checks often give up after a second.
 const OVERLOADED_AFTER_WAIT: Duration = Duration::from_millis(500);
 
-/// How long a node still counts as overloaded after the last shed client was scheduled to retry. Clients come later
-/// than scheduled, because they add their usual SSE `retry` delay.
+/// How long a node still counts as overloaded after the last long wait or shed client. This covers the usual SSE
+/// `retry` delay, after which the first shed clients are back.
 const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(3);
 
 /// The least spacing between the retry times that are assigned to shed streams, so that they don't all return at once.
@@ -78,9 +78,11 @@ pub(crate) struct Overload {
 
 #[derive(Debug)]
 struct State {
-    /// When the last of the shed clients is due to retry.
+    /// When the last of the shed clients is due to retry. It is `None` once the overload has ended.
     last_retry_due: Option<Instant>,
     overloaded_until: Instant,
+    /// Since when this node has been expecting delayed or rejected clients without a break.
+    clients_expected_since: Instant,
     /// The time by which all clients that were delayed or rejected can be back.
     clients_expected_until: Instant,
     /// The start times of the current waits of users to be authenticated or added to presence, oldest first.
@@ -94,6 +96,7 @@ impl Overload {
         let state = State {
             last_retry_due: None,
             overloaded_until: now,
+            clients_expected_since: now,
             clients_expected_until: now,
             user_wait_starts: BTreeMap::new(),
         };
@@ -108,7 +111,7 @@ impl Overload {
     /// Waits until a TLS handshake may use the CPU. Returns `None` after `wait_max`; the caller must then close the connection,
     /// and call [`Self::record_shed_connection`].
     pub(crate) async fn admit_handshake(&self, wait_max: Duration) -> Option<CpuPermit<'_>> {
-        match self.handshakes.try_admit() {
+        match self.try_admit(AdmissionStage::Handshake) {
             // A waiting handshake counts as 0 bytes, because the listener already limits the number of handshakes.
             None => self.handshakes.wait(0, wait_max).await,
             permit => permit,
@@ -120,7 +123,7 @@ impl Overload {
     /// # Errors
     /// The request is shed, and its client should wait this much longer than usual before it retries.
     pub(crate) async fn admit_stream(&self, request_bytes: usize) -> Result<CpuPermit<'_>, Duration> {
-        if let Some(permit) = self.streams.try_admit() {
+        if let Some(permit) = self.try_admit(AdmissionStage::OpenStream) {
             return Ok(permit);
         }
 
@@ -152,7 +155,7 @@ impl Overload {
     /// Records that a client was rejected through no fault of its own, and will retry. Disconnected users stay in
     /// presence until that client has had time to return.
     pub(crate) fn expect_retry(&self) {
-        self.state.lock().expect_clients_until(Instant::now() + RETURN_SHORT);
+        self.state.lock().expect_client(Duration::ZERO, RETURN_SHORT);
     }
 
     /// Records that connected users are waiting to be authenticated or added to presence, until the guard is dropped.
@@ -163,7 +166,7 @@ impl Overload {
         PendingUsersGuard { overload: self, key }
     }
 
-    /// Whether new clients have recently had a long wait, or shed clients have yet to retry.
+    /// Whether new clients have recently had a long wait, or have been shed.
     pub(crate) fn is_overloaded(&self) -> bool {
         Instant::now() < self.state.lock().overloaded_until
     }
@@ -207,10 +210,22 @@ impl Overload {
         }
     }
 
+    /// Admits a client if it doesn't have to wait.
+    fn try_admit(&self, stage: AdmissionStage) -> Option<CpuPermit<'_>> {
+        let permit = self.queue(stage).try_admit()?;
+
+        // The node has capacity to spare again, so the clients of a later overload needn't wait behind the earlier ones.
+        let mut state = self.state.lock();
+        if state.overloaded_until <= Instant::now() {
+            state.last_retry_due = None;
+        }
+        Some(permit)
+    }
+
     fn refill_and_admit(&self, stage: AdmissionStage, last_round_cpu_time: Duration) -> TaskTracker {
         let queue = self.queue(stage);
         if queue.longest_wait() >= OVERLOADED_AFTER_WAIT {
-            self.state.lock().record_overload(Instant::now(), RETURN_SHORT);
+            self.state.lock().record_overload(Duration::ZERO, RETURN_SHORT);
         }
         queue.refill(self.refill_amount(stage, last_round_cpu_time))
     }
@@ -243,16 +258,16 @@ impl Overload {
     }
 
     /// Schedules the retry of a shed client `interval` after that of the previous one.
-    /// `reconnect_allowance` is how much later the client may really be back: in a storm, it fails at every node, and
+    /// `return_time_max` is how much later the client may really be back: in a long storm, it fails at every node, and
     /// reaches its longest backoff.
-    fn schedule_retry(&self, interval: Duration, reconnect_allowance: Duration) {
+    fn schedule_retry(&self, interval: Duration, return_time_max: Duration) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        let begins_shedding = state.last_retry_due.is_none_or(|due| due + OVERLOAD_ENDS_AFTER <= now);
+        let begins_shedding = state.last_retry_due.is_none();
 
         let delay = (state.retry_backlog(now) + interval).min(RETRY_DELAY_MAX);
         state.last_retry_due = Some(now + delay);
-        state.record_overload(now + delay, reconnect_allowance);
+        state.record_overload(delay, return_time_max);
         drop(state);
 
         if begins_shedding {
@@ -267,13 +282,21 @@ impl State {
         self.last_retry_due.map_or(Duration::ZERO, |due| due.duration_since(now))
     }
 
-    fn record_overload(&mut self, until: Instant, reconnect_allowance: Duration) {
-        self.overloaded_until = self.overloaded_until.max(until + OVERLOAD_ENDS_AFTER);
-        self.expect_clients_until(until + reconnect_allowance);
+    fn record_overload(&mut self, retry_delay: Duration, return_time_max: Duration) {
+        self.overloaded_until = Instant::now() + OVERLOAD_ENDS_AFTER;
+        self.expect_client(retry_delay, return_time_max);
     }
 
-    fn expect_clients_until(&mut self, time: Instant) {
-        self.clients_expected_until = self.clients_expected_until.max(time);
+    /// Expects a client that is due to retry after `retry_delay`, and may have been failing since the disruption began.
+    fn expect_client(&mut self, retry_delay: Duration, return_time_max: Duration) {
+        let now = Instant::now();
+        if self.clients_expected_until <= now {
+            self.clients_expected_since = now;
+        }
+
+        let retry_due = now + retry_delay;
+        let return_time = return_time_after(retry_due - self.clients_expected_since, return_time_max);
+        self.clients_expected_until = self.clients_expected_until.max(retry_due + return_time);
     }
 }
 

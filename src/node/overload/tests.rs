@@ -260,13 +260,20 @@ async fn the_report_has_the_wait_of_the_oldest_pending_user() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_storm_clients_have_time_for_several_backoffs() {
+async fn only_after_a_long_storm_do_clients_have_time_for_several_backoffs() {
     let overload = Overload::new(2);
-    overload.record_shed_connection();
-    advance(3 * RETURN_SHORT).await;
-    assert!(overload.report().expects_clients);
-    advance(2 * RETURN_SHORT).await;
-    assert!(!overload.report().expects_clients);
+    for (storm_seconds, return_time) in [(100, RETURN_LONG), (0, RETURN_SHORT), (10, 30 * SECOND)] {
+        for _ in 0..=storm_seconds {
+            advance(SECOND).await;
+            overload.record_shed_connection();
+        }
+
+        let ended = Instant::now();
+        while overload.report().expects_clients {
+            advance(SECOND).await;
+        }
+        assert_eq!(ended.elapsed(), return_time);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -278,13 +285,25 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
         let last = overload.retry_delay();
         assert!((delay / 2..=delay).contains(&last), "{last:?}");
     }
-    for (time, expected) in
-        [(RETRY_DELAY_MAX, [true, true]), (OVERLOAD_ENDS_AFTER, [false, true]), (RETURN_SHORT, [false, false])]
-    {
-        advance(time).await;
-        assert_eq!([overload.is_overloaded(), overload.report().expects_clients], expected);
-    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_and_long_retry_delays_end_with_their_cause_but_shed_users_stay_online() {
+    let overload = Overload::new(2);
+    overload.schedule_retry(RETRY_DELAY_MAX, RETURN_SHORT);
+    overload.admit_stream(1).await.expect("the budget is full");
+    assert!(overload.is_overloaded());
+    assert!(overload.retry_delay() >= RETRY_DELAY_MAX / 2);
+
+    advance(OVERLOAD_ENDS_AFTER).await;
+    overload.admit_stream(1).await.expect("the budget is full");
+    assert!(!overload.is_overloaded());
     assert!(overload.retry_delay() <= RETRY_INTERVAL_MIN);
+
+    advance(RETRY_DELAY_MAX).await;
+    assert!(overload.report().expects_clients);
+    advance(RETURN_SHORT).await;
+    assert!(!overload.report().expects_clients);
 }
 
 #[tokio::test(start_paused = true)]
