@@ -14,6 +14,7 @@
 //! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends
 //! before they can be back. The limits on the number of connections are not here, but in the HTTP listener.
 
+mod client_cost;
 mod queue;
 mod service_rate;
 #[cfg(test)]

@@ -19,11 +19,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
+use super::client_cost::ClientCost;
 use super::service_rate::ServiceRate;
 use crate::platform::thread_cpu_time;
-
-/// The weight of a new measurement in the moving average of the CPU time per admitted client.
-const COST_SMOOTHING_FACTOR: f64 = 1.0 / 8.0;
 
 /// The longest time that a queue may need to serve all of its clients, if it is to serve them in order of arrival.
 const FIFO_DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
@@ -46,8 +44,7 @@ struct State {
     /// The CPU seconds that are left for admitting clients. The value is negative if clients have used more than was
     /// left.
     budget_cpu_seconds: f64,
-    /// The moving average of the CPU seconds that one admitted client uses.
-    cpu_seconds_per_client: f64,
+    client_cost: ClientCost,
     /// The waiting clients, numbered in order of arrival.
     waiters: BTreeMap<u64, Waiter>,
     arrival_count: u64,
@@ -70,9 +67,7 @@ impl AdmissionQueue {
         let cpu_budget_capacity = cpu_budget_capacity.as_secs_f64();
         let state = State {
             budget_cpu_seconds: cpu_budget_capacity,
-            // This initial guess only limits how many clients are admitted before the first real cost has been
-            // measured.
-            cpu_seconds_per_client: cpu_budget_capacity * COST_SMOOTHING_FACTOR,
+            client_cost: ClientCost::new(),
             waiters: BTreeMap::new(),
             arrival_count: 0,
             waiting_bytes: 0,
@@ -163,7 +158,7 @@ impl AdmissionQueue {
 
     /// The moving average of the CPU seconds that one admitted client uses. It is always positive.
     pub(super) fn cpu_seconds_per_client(&self) -> f64 {
-        self.state.lock().cpu_seconds_per_client
+        self.state.lock().client_cost.cpu_seconds()
     }
 
     fn is_budget_low(&self, state: &State) -> bool {
@@ -178,8 +173,9 @@ impl AdmissionQueue {
 impl State {
     /// Takes the expected CPU seconds of one client from the budget, and returns them.
     fn reserve_cpu_seconds(&mut self) -> f64 {
-        self.budget_cpu_seconds -= self.cpu_seconds_per_client;
-        self.cpu_seconds_per_client
+        let expected = self.client_cost.cpu_seconds();
+        self.budget_cpu_seconds -= expected;
+        expected
     }
 
     /// Queues a waiter. Returns its key in `waiters`, or `None` if the queue is full.
@@ -256,12 +252,9 @@ impl CpuPermit<'_> {
 
 impl Drop for CpuPermit<'_> {
     fn drop(&mut self) {
-        let cpu_time_used = self.cpu_time_used.as_secs_f64();
         let mut state = self.queue.state.lock();
-        state.budget_cpu_seconds += self.reserved_cpu_seconds - cpu_time_used;
-        if !self.cpu_time_used.is_zero() {
-            state.cpu_seconds_per_client += (cpu_time_used - state.cpu_seconds_per_client) * COST_SMOOTHING_FACTOR;
-        }
+        state.budget_cpu_seconds += self.reserved_cpu_seconds - self.cpu_time_used.as_secs_f64();
+        state.client_cost.record_client(self.cpu_time_used);
 
         if self.queue.is_budget_low(&state) {
             self.queue.low_budget.notify_one();

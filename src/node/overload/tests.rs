@@ -173,6 +173,23 @@ async fn no_client_is_shed_after_its_handshake_even_if_handshakes_are_cheaper_th
     assert!(connected >= 750, "{connected}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_cost_of_a_client_is_known_even_if_the_cpu_clock_ticks_every_10_ms() {
+    let queue = Overload::new(1).streams;
+
+    // On average, a tick falls on one in 100 clients.
+    for clients_until_tick in [1, 199, 50, 150].repeat(5) {
+        queue.refill(SECOND);
+        for _ in 1..clients_until_tick {
+            queue.try_admit().expect("the budget is full");
+        }
+        queue.try_admit().expect("the budget is full").cpu_time_used = 10 * MS;
+    }
+
+    let cost = Duration::from_secs_f64(queue.cpu_seconds_per_client());
+    assert!((90..=110).contains(&cost.as_micros()), "{cost:?}");
+}
+
 fn without_budget() -> Overload {
     let overload = Overload::new(1);
     for queue in [&overload.handshakes, &overload.streams] {
