@@ -223,6 +223,11 @@ impl Broker {
         self.inner.shared.counters.delivery_latency.clone()
     }
 
+    /// How many times a subscriber has been sent a batch, whatever its size.
+    pub(crate) fn delivered_batches(&self) -> u64 {
+        self.inner.shared.counters.delivered_batches()
+    }
+
     #[must_use]
     pub fn stats(&self) -> BrokerStats {
         self.inner.shared.counters.snapshot(self.inner.registry.log_count())

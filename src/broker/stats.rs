@@ -36,6 +36,7 @@ pub(super) struct Counters {
     batches: AtomicU64,
     frames: AtomicU64,
     forced_flushes: AtomicU64,
+    delivered_batches: AtomicU64,
     delivered_frames: AtomicU64,
     delivered_bytes: AtomicU64,
     times_fallen_behind: AtomicU64,
@@ -68,8 +69,13 @@ impl Counters {
         if let Some(oldest_published_at) = batch.oldest_published_at {
             self.delivery_latency.record_many(Timestamp::now().since(oldest_published_at), subscribers);
         }
+        self.delivered_batches.fetch_add(subscribers, Ordering::Relaxed);
         self.delivered_frames.fetch_add(batch.frames as u64 * subscribers, Ordering::Relaxed);
         self.delivered_bytes.fetch_add(batch.chunk.as_ref().len() as u64 * subscribers, Ordering::Relaxed);
+    }
+
+    pub(super) fn delivered_batches(&self) -> u64 {
+        self.delivered_batches.load(Ordering::Relaxed)
     }
 
     pub(super) fn count_fell_behind(&self) {

@@ -72,8 +72,12 @@ impl Node {
         tasks.spawn("presence expiry", inner.presence_expiry.clone().run(inner.presence.clone(), tasks.clone()));
         {
             let _stream_threads = settings.fan_out.enter();
-            tasks.spawn("handshake admission", inner.overload.clone().run_budget_refills(AdmissionStage::Handshake));
-            tasks.spawn("stream admission", inner.overload.clone().run_budget_refills(AdmissionStage::OpenStream));
+            let refills = |stage| {
+                let broker = inner.broker.clone();
+                inner.overload.clone().run_budget_refills(stage, move || broker.delivered_batches())
+            };
+            tasks.spawn("handshake admission", refills(AdmissionStage::Handshake));
+            tasks.spawn("stream admission", refills(AdmissionStage::OpenStream));
         }
         tasks.spawn("migration pacing", balancer.clone().pace_migrations());
         tasks.spawn("rebalancer", balancer.clone().rebalance_to_new_nodes());

@@ -5,9 +5,11 @@
 //! all, and clients would time out just before their turn. Each stage therefore has an [`AdmissionQueue`] with a budget
 //! of CPU time. The budget is refilled once per *round*, the time that a task takes to get through the run queue.
 //!
-//! - A delivery waits for only a few milliseconds of new clients' work, however many clients there are.
+//! - A delivery waits for only one refill's worth of new clients, however many there are: usually a few milliseconds.
 //! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
 //! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
+//! - Beside a busy topic, new clients get most of the CPU. Fan-out uses whatever is left, and loses no throughput in
+//!   longer rounds, because it then sends more messages with each write.
 //! - A client is shed only before a stage. Handshakes are admitted no faster than their streams can be opened, so the
 //!   clients that must wait do so before the node has spent anything on them.
 //!
@@ -16,6 +18,7 @@
 
 mod client_cost;
 mod queue;
+mod rounds;
 mod service_rate;
 #[cfg(test)]
 mod tests;
@@ -26,11 +29,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use self::queue::AdmissionQueue;
 pub(crate) use self::queue::CpuPermit;
+use self::rounds::{RecentRounds, Round};
 use crate::control::report::HealthReport;
 use crate::control::timing::{RETURN_LONG, RETURN_SHORT, return_time_after};
 use crate::platform::process_cpu_time;
@@ -39,9 +42,14 @@ use crate::task;
 /// The least CPU time per thread that each refill adds to the budget for handshakes or for opening streams.
 const CPU_REFILL_MIN: Duration = Duration::from_millis(1);
 
-/// The unused CPU time per thread that an admission queue can save up. It covers ordinary traffic, which therefore
-/// never waits.
-const CPU_BURST_PER_THREAD: Duration = Duration::from_millis(5);
+/// The unused CPU time that an admission queue can save up. It covers ordinary traffic, which therefore never waits.
+const CPU_BURST: Duration = Duration::from_millis(5);
+
+/// The most CPU time that deliveries add to a refill, for each core that the process gets. It bounds their delay.
+const FAN_OUT_REFILL_PER_CORE_MAX: Duration = Duration::from_millis(100);
+
+/// A node with fewer cores gets the maximum for this many. It would otherwise shed even a few hundred new clients.
+const FAN_OUT_CORES_MIN: f64 = 0.25;
 
 /// How long a request for a stream may wait. Our clients give a node twice as long to respond.
 const STREAM_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -103,8 +111,8 @@ impl Overload {
         };
         Self {
             stream_threads,
-            handshakes: AdmissionQueue::new(CPU_BURST_PER_THREAD * stream_threads),
-            streams: AdmissionQueue::new(CPU_BURST_PER_THREAD * stream_threads),
+            handshakes: AdmissionQueue::new(CPU_BURST),
+            streams: AdmissionQueue::new(CPU_BURST),
             state: state.into(),
         }
     }
@@ -185,29 +193,37 @@ impl Overload {
     }
 
     /// Refills a stage's CPU budget once per round (one pass through the run queue). This must run on the stream
-    /// threads, and ends only when they shut down.
-    pub(super) async fn run_budget_refills(self: Arc<Self>, stage: AdmissionStage) {
+    /// threads, and ends only when they shut down. `delivery_count` returns the running total of deliveries.
+    pub(super) async fn run_budget_refills(self: Arc<Self>, stage: AdmissionStage, delivery_count: impl Fn() -> u64) {
         // A stopping node cancels this task, and then waits for its connections. Dropping this guard admits all queued
         // clients, so that they don't delay the shutdown.
         let _refilling = self.queue(stage).begin_refills();
 
-        let mut round_cpu_time = Duration::ZERO;
+        let mut rounds = RecentRounds::default();
         loop {
             self.queue(stage).needs_refill().await;
+            let began = Instant::now();
+            let cpu_time_before = process_cpu_time();
+            let deliveries_before = delivery_count();
 
             // tokio prefers the tasks that a runtime's own threads wake. Refilling from another thread puts the admitted
             // clients at the end of the shared run queue, and this task behind them.
-            let before = process_cpu_time();
+            let amount = self.refill_amount(stage, &rounds);
             let overload = Arc::clone(&self);
-            let Ok(not_started) = task::spawn_blocking(move || overload.refill_and_admit(stage, round_cpu_time)).await
-            else {
+            if task::spawn_blocking(move || overload.refill_and_admit(stage, amount)).await.is_err() {
                 return;
-            };
+            }
 
-            // Wait until the admitted tasks have started before admitting more. Connections that also carry publishes
-            // run on Raft's threads, whose run queue would otherwise be flooded.
-            let _ = timeout(OVERLOADED_AFTER_WAIT, not_started.wait()).await;
-            round_cpu_time = process_cpu_time().saturating_sub(before);
+            // The admitted clients may still be in another run queue: the kernel's, if there are more threads than cores,
+            // or that of Raft's threads, if their connections also carry publishes. Admitting more would flood it.
+            let threads = rounds.usable_threads(self.stream_threads);
+            let _ = timeout(OVERLOADED_AFTER_WAIT, self.queue(stage).wait_for_free_thread(threads)).await;
+
+            rounds.record(Round {
+                elapsed: began.elapsed(),
+                cpu_time: process_cpu_time().saturating_sub(cpu_time_before),
+                deliveries: u32::try_from(delivery_count() - deliveries_before).unwrap_or(u32::MAX),
+            });
         }
     }
 
@@ -223,22 +239,25 @@ impl Overload {
         Some(permit)
     }
 
-    fn refill_and_admit(&self, stage: AdmissionStage, last_round_cpu_time: Duration) -> TaskTracker {
+    fn refill_and_admit(&self, stage: AdmissionStage, amount: Duration) {
         let queue = self.queue(stage);
         if queue.longest_wait() >= OVERLOADED_AFTER_WAIT {
             self.state.lock().record_overload(Duration::ZERO, RETURN_SHORT);
         }
-        queue.refill(self.refill_amount(stage, last_round_cpu_time))
+        queue.refill(amount);
     }
 
-    /// The CPU time to add to a stage's budget: a share of `round_cpu_time`, which the whole process used during the
-    /// last pass through the run queue.
-    fn refill_amount(&self, stage: AdmissionStage, round_cpu_time: Duration) -> Duration {
-        // Opening a stream causes more work later, such as its replay, which counts towards `round_cpu_time`. Streams
-        // get a smaller share and maximum, so that a storm of them can't inflate its own budget.
-        let min = CPU_REFILL_MIN * self.stream_threads;
-        let for_streams = (round_cpu_time / 8).clamp(min, 10 * min);
-        let for_handshakes = (round_cpu_time / 4).clamp(min, 100 * min);
+    /// The CPU time to add to a stage's budget: a share of what the whole process used during the last round, or more
+    /// beside a busy topic.
+    fn refill_amount(&self, stage: AdmissionStage, rounds: &RecentRounds) -> Duration {
+        // Opening a stream causes more work later, such as its replay, which counts towards the round. Streams get a
+        // smaller share and maximum, so that a storm of them can't inflate its own budget.
+        let min = CPU_REFILL_MIN * rounds.usable_threads(self.stream_threads);
+        let stream_share = (rounds.last.cpu_time / 8).clamp(min, 10 * min);
+        let handshake_share = (rounds.last.cpu_time / 4).clamp(min, 100 * min);
+
+        let for_streams = stream_share.max(refill_beside_fan_out(&self.streams, rounds));
+        let for_handshakes = handshake_share.max(refill_beside_fan_out(&self.handshakes, rounds));
 
         match stage {
             AdmissionStage::OpenStream => for_streams,
@@ -275,6 +294,12 @@ impl Overload {
             warn!("more clients are coming than this node can take at once, telling some to return later");
         }
     }
+}
+
+/// The refill that admits a new client for each delivery of the last round, as if they all took turns in the run queue.
+fn refill_beside_fan_out(queue: &AdmissionQueue, rounds: &RecentRounds) -> Duration {
+    let cpu_time = Duration::from_secs_f64(f64::from(rounds.last.deliveries) * queue.cpu_seconds_per_client());
+    cpu_time.min(FAN_OUT_REFILL_PER_CORE_MAX.mul_f64(rounds.cores.max(FAN_OUT_CORES_MIN)))
 }
 
 impl State {

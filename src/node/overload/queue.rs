@@ -14,10 +14,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use super::client_cost::ClientCost;
 use super::service_rate::ServiceRate;
@@ -35,6 +34,8 @@ pub(super) struct AdmissionQueue {
     /// The CPU seconds that can be saved up while few clients arrive.
     cpu_budget_capacity: f64,
     state: Mutex<State>,
+    /// The number of [`RunnableClient`]s.
+    runnable_count: watch::Sender<u32>,
     low_budget: Notify,
     refills_ended: CancellationToken,
 }
@@ -57,9 +58,8 @@ struct State {
 struct Waiter {
     arrived_at: Instant,
     bytes: usize,
-    /// Wakes the client when it is admitted. It receives the CPU seconds that were reserved for it, and a token that it
-    /// drops to signal that its task has started.
-    admit: oneshot::Sender<(f64, TaskTrackerToken)>,
+    /// Wakes the client when it is admitted. It receives the CPU seconds that were reserved for it.
+    admit: oneshot::Sender<(f64, RunnableClient)>,
 }
 
 impl AdmissionQueue {
@@ -76,6 +76,7 @@ impl AdmissionQueue {
         Self {
             cpu_budget_capacity,
             state: state.into(),
+            runnable_count: watch::Sender::new(0),
             low_budget: Notify::new(),
             refills_ended: CancellationToken::new(),
         }
@@ -92,7 +93,7 @@ impl AdmissionQueue {
         if state.budget_cpu_seconds <= 0.0 || !state.waiters.is_empty() {
             return None;
         }
-        Some(self.permit(state.reserve_cpu_seconds()))
+        Some(self.permit(state.reserve_cpu_seconds(), self.count_as_runnable()))
     }
 
     /// Queues a client whose request occupies `bytes` of memory. Returns `None` if the client is shed, because it has waited for
@@ -104,15 +105,14 @@ impl AdmissionQueue {
         self.low_budget.notify_one();
 
         let Some(outcome) = self.refills_ended.run_until_cancelled(timeout(wait_max, admitted)).await else {
-            return Some(self.permit(0.0));
+            return Some(self.permit(0.0, self.count_as_runnable()));
         };
-        let (reserved_cpu_seconds, _not_started) = outcome.ok()?.ok()?;
-        Some(self.permit(reserved_cpu_seconds))
+        let (reserved_cpu_seconds, runnable) = outcome.ok()?.ok()?;
+        Some(self.permit(reserved_cpu_seconds, runnable))
     }
 
-    /// Adds CPU time to the budget, and admits the waiting clients that it covers. The result tracks those whose tasks have
-    /// yet to run.
-    pub(super) fn refill(&self, cpu_time: Duration) -> TaskTracker {
+    /// Adds CPU time to the budget, and admits the waiting clients that it covers.
+    pub(super) fn refill(&self, cpu_time: Duration) {
         let added = cpu_time.as_secs_f64();
         let mut admitted = Vec::new();
 
@@ -126,13 +126,15 @@ impl AdmissionQueue {
         }
         drop(state);
 
-        let not_started = TaskTracker::new();
         for (waiter, reserved_cpu_seconds) in admitted {
             // Sending fails if the client has just stopped waiting.
-            let _ = waiter.admit.send((reserved_cpu_seconds, not_started.token()));
+            let _ = waiter.admit.send((reserved_cpu_seconds, self.count_as_runnable()));
         }
-        not_started.close();
-        not_started
+    }
+
+    /// Waits until fewer than `threads` admitted clients are running or waiting to run.
+    pub(super) async fn wait_for_free_thread(&self, threads: u32) {
+        self.runnable_count.subscribe().wait_for(|count| *count < threads).await.expect("the queue has a sender");
     }
 
     /// Waits until clients are queued, or the CPU budget has fallen below half of its capacity.
@@ -165,8 +167,13 @@ impl AdmissionQueue {
         state.budget_cpu_seconds < self.cpu_budget_capacity / 2.0 || !state.waiters.is_empty()
     }
 
-    fn permit(&self, reserved_cpu_seconds: f64) -> CpuPermit<'_> {
-        CpuPermit { queue: self, reserved_cpu_seconds, cpu_time_used: Duration::ZERO }
+    fn count_as_runnable(&self) -> RunnableClient {
+        self.runnable_count.send_modify(|count| *count += 1);
+        RunnableClient(self.runnable_count.clone())
+    }
+
+    fn permit(&self, reserved_cpu_seconds: f64, runnable: RunnableClient) -> CpuPermit<'_> {
+        CpuPermit { queue: self, reserved_cpu_seconds, runnable: Some(runnable), cpu_time_used: Duration::ZERO }
     }
 }
 
@@ -224,6 +231,16 @@ impl Drop for QueueEntry<'_> {
     }
 }
 
+/// Counts a client from its admission until its work has finished, or first waits for something other than the CPU.
+#[derive(Debug)]
+struct RunnableClient(watch::Sender<u32>);
+
+impl Drop for RunnableClient {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
+
 /// Allows a client one TLS handshake, or to open one stream. Dropping the permit charges the measured CPU time to the
 /// queue's budget.
 #[derive(Debug)]
@@ -231,6 +248,7 @@ pub(crate) struct CpuPermit<'a> {
     queue: &'a AdmissionQueue,
     /// The CPU seconds that were taken from the budget in advance.
     reserved_cpu_seconds: f64,
+    runnable: Option<RunnableClient>,
     pub(super) cpu_time_used: Duration,
 }
 
@@ -240,6 +258,7 @@ impl CpuPermit<'_> {
         let before = thread_cpu_time();
         let output = work();
         self.cpu_time_used += thread_cpu_time().saturating_sub(before);
+        drop(self.runnable.take());
         output
     }
 

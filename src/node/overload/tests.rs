@@ -15,16 +15,34 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How much longer than its CPU time all work takes.
 const SLOWDOWN: u32 = 4;
 
-/// The load on a node with one stream thread.
+/// The load on a node.
 #[derive(Clone, Copy)]
 struct Load {
     stage: AdmissionStage,
+    stream_threads: usize,
     step_cost: Duration,
-    /// The CPU time that connected users need in each round.
+    /// The CPU time that other work needs in each round.
     other_work: Duration,
+    /// The number of deliveries in each round.
+    deliveries: u32,
     clients: u32,
     /// The time over which the clients arrive.
     arrival_time: Duration,
+}
+
+impl Load {
+    /// Ten times as many clients as an otherwise idle node can serve in `duration`.
+    fn storm(stage: AdmissionStage, step_cost: Duration, duration: Duration) -> Self {
+        Self {
+            stage,
+            stream_threads: 1,
+            step_cost,
+            other_work: Duration::ZERO,
+            deliveries: 0,
+            clients: 10 * capacity(step_cost, duration),
+            arrival_time: duration,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -38,7 +56,7 @@ struct Outcome {
 
 /// Runs rounds for `duration`.
 async fn simulate(load: Load, duration: Duration) -> Outcome {
-    let overload = Arc::new(Overload::new(1));
+    let overload = Arc::new(Overload::new(load.stream_threads));
     let outcome = Arc::<Mutex<Outcome>>::default();
     let cpu_time_used = Arc::<Mutex<Duration>>::default();
     for number in 0..load.clients {
@@ -63,22 +81,28 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
     }
 
     let rounds = async {
-        let mut round_cpu_time = Duration::ZERO;
+        let mut rounds = RecentRounds::default();
         let mut busy_until = Instant::now();
         loop {
-            overload.refill_and_admit(load.stage, round_cpu_time);
+            overload.refill_and_admit(load.stage, overload.refill_amount(load.stage, &rounds));
             // The clock advances only after the admitted clients have run.
             sleep(MS).await;
             let admitted_work = mem::take(&mut *cpu_time_used.lock());
             let longest = outcome.lock().longest_round.max(admitted_work);
             outcome.lock().longest_round = longest;
-            round_cpu_time = admitted_work + load.other_work;
-            busy_until += round_cpu_time * SLOWDOWN;
+
+            let cpu_time = admitted_work + load.other_work;
+            rounds.record(Round { elapsed: cpu_time * SLOWDOWN, cpu_time, deliveries: load.deliveries });
+            busy_until += rounds.last.elapsed;
             sleep_until(busy_until).await;
         }
     };
     let _: Result<(), _> = timeout(duration, rounds).await;
     mem::take(&mut *outcome.lock())
+}
+
+fn refill_after_idle_round(overload: &Overload, stage: AdmissionStage) {
+    overload.refill_and_admit(stage, overload.refill_amount(stage, &RecentRounds::default()));
 }
 
 fn capacity(step_cost: Duration, duration: Duration) -> u32 {
@@ -88,46 +112,77 @@ fn capacity(step_cost: Duration, duration: Duration) -> u32 {
 #[tokio::test(start_paused = true)]
 async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() {
     let duration = 10 * SECOND;
-    for (stage, step_cost) in
-        [(AdmissionStage::Handshake, MS), (AdmissionStage::Handshake, 6 * MS), (AdmissionStage::OpenStream, MS / 2)]
-    {
+    for (stage, step_cost, stream_threads) in [
+        (AdmissionStage::Handshake, MS, 1),
+        (AdmissionStage::Handshake, MS, 64),
+        (AdmissionStage::Handshake, 6 * MS, 1),
+        (AdmissionStage::OpenStream, MS / 2, 1),
+    ] {
         let capacity = capacity(step_cost, duration);
-        let load =
-            Load { stage, step_cost, other_work: Duration::ZERO, clients: 10 * capacity, arrival_time: duration };
+        let load = Load { stream_threads, ..Load::storm(stage, step_cost, duration) };
         let outcome = simulate(load, duration).await;
 
         let served_quickly = outcome.waits.iter().filter(|wait| **wait < SECOND / 4).count();
         assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{stage:?}: {} of {capacity}", outcome.waits.len());
         assert!(served_quickly >= capacity as usize * 8 / 10, "{stage:?}: {served_quickly} of {capacity}");
         assert!(outcome.shed > capacity as usize, "{stage:?}: {}", outcome.shed);
-        assert!(
-            outcome.longest_round <= CPU_BURST_PER_THREAD + 2 * step_cost,
-            "{stage:?}: {:?}",
-            outcome.longest_round
-        );
+        assert!(outcome.longest_round <= CPU_BURST + 2 * step_cost, "{stage:?}: {:?}", outcome.longest_round);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_clients_keep_a_share_beside_a_broadcast_but_do_not_take_over() {
+async fn new_clients_keep_a_share_beside_an_import_but_do_not_take_over() {
     let duration = 10 * SECOND;
     for (stage, percent) in [(AdmissionStage::Handshake, 20..=30), (AdmissionStage::OpenStream, 10..=15)] {
         let capacity = capacity(MS, duration);
-        let load = Load { stage, step_cost: MS, other_work: 50 * MS, clients: 10 * capacity, arrival_time: duration };
+        let load = Load { other_work: 50 * MS, ..Load::storm(stage, MS, duration) };
         let served = simulate(load, duration).await.waits.len();
         assert!(percent.contains(&(100 * served / capacity as usize)), "{stage:?}: {served} of {capacity}");
     }
 }
 
 #[tokio::test(start_paused = true)]
+async fn beside_a_busy_topic_new_clients_get_most_of_the_cpu_but_rounds_stay_short() {
+    let duration = 10 * SECOND;
+    for stage in [AdmissionStage::Handshake, AdmissionStage::OpenStream] {
+        let load = Load { other_work: 5 * MS, deliveries: 500, ..Load::storm(stage, MS, duration) };
+        let outcome = simulate(load, duration).await;
+
+        let percent = 100 * outcome.waits.len() / capacity(MS, duration) as usize;
+        assert!(percent >= 75, "{stage:?}: {percent} %");
+        assert!(
+            outcome.longest_round <= 2 * FAN_OUT_REFILL_PER_CORE_MAX / SLOWDOWN,
+            "{stage:?}: {:?}",
+            outcome.longest_round
+        );
+    }
+}
+
+#[test]
+fn the_usable_threads_follow_the_cores_that_the_process_gets() {
+    let mut rounds = RecentRounds::default();
+    for (free_cores, expected_threads) in [(64.0, 64), (0.25, 1), (3.8, 8)] {
+        for _ in 0..2_000 {
+            let cores = f64::from(rounds.usable_threads(64)).min(free_cores);
+            rounds.record(Round { elapsed: MS, cpu_time: MS.mul_f64(cores), deliveries: 0 });
+        }
+        assert_eq!(rounds.usable_threads(64), expected_threads);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_occupies_a_thread_while_it_runs_but_not_while_it_waits_for_a_reply() {
+    let queue = Overload::new(64).streams;
+    let has_free_thread = |threads| queue.wait_for_free_thread(threads).now_or_never().is_some();
+
+    let mut permit = queue.try_admit().expect("the budget is full");
+    permit.run(|| assert!(!has_free_thread(1) && has_free_thread(2)));
+    assert!(has_free_thread(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_burst_that_the_node_can_serve_in_time_is_not_shed() {
-    let load = Load {
-        stage: AdmissionStage::OpenStream,
-        step_cost: MS / 40,
-        other_work: Duration::ZERO,
-        clients: 30_000,
-        arrival_time: Duration::ZERO,
-    };
+    let load = Load { clients: 30_000, ..Load::storm(AdmissionStage::OpenStream, MS / 40, Duration::ZERO) };
     let outcome = simulate(load, 10 * SECOND).await;
     assert_eq!((outcome.waits.len(), outcome.shed), (30_000, 0));
 }
@@ -145,7 +200,7 @@ async fn clients_that_keep_returning_do_not_starve_each_other() {
 
     for _ in 0..2_000 {
         assert!(timeout(10 * MS, clients.next()).await.is_err(), "a client was shed");
-        overload.refill_and_admit(AdmissionStage::OpenStream, Duration::ZERO);
+        refill_after_idle_round(&overload, AdmissionStage::OpenStream);
     }
     assert!(overload.is_overloaded());
 }
@@ -166,8 +221,8 @@ async fn no_client_is_shed_after_its_handshake_even_if_handshakes_are_cheaper_th
         if let Ok(outcomes) = timeout(10 * MS, &mut outcomes).await {
             break outcomes;
         }
-        overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
-        overload.refill_and_admit(AdmissionStage::OpenStream, Duration::ZERO);
+        refill_after_idle_round(&overload, AdmissionStage::Handshake);
+        refill_after_idle_round(&overload, AdmissionStage::OpenStream);
     };
     let connected = outcomes.iter().flatten().count();
     assert!(connected >= 750, "{connected}");
@@ -214,11 +269,11 @@ async fn a_long_wait_delays_presence_leaves_even_if_the_client_gives_up() {
     let overload = without_budget();
     let mut client = Box::pin(overload.admit_handshake(8 * SECOND));
     assert!(client.as_mut().now_or_never().is_none());
-    overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
+    refill_after_idle_round(&overload, AdmissionStage::Handshake);
     assert!(!overload.is_overloaded() && !overload.report().expects_clients);
 
     advance(OVERLOADED_AFTER_WAIT).await;
-    overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
+    refill_after_idle_round(&overload, AdmissionStage::Handshake);
     drop(client);
     assert!(overload.is_overloaded() && overload.report().expects_clients);
 }
@@ -326,7 +381,7 @@ async fn overload_and_long_retry_delays_end_with_their_cause_but_shed_users_stay
 #[tokio::test(start_paused = true)]
 async fn no_client_waits_once_the_rounds_have_ended() {
     let overload = Arc::new(Overload::new(1));
-    let mut rounds = Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake));
+    let mut rounds = Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake, || 0));
     assert!(rounds.as_mut().now_or_never().is_none());
 
     let _whole_budget: Vec<_> = std::iter::from_fn(|| overload.handshakes.try_admit()).collect();
