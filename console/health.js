@@ -9,7 +9,7 @@ import {age, escapeControls} from './format.js'
  * @typedef {'ok' | 'warning' | 'critical'} Status
  * @typedef {{code: string, node?: number, text: string, advice: string, cause?: string, since?: number, help?: string,
  *   links?: [string, string][]}} Finding A problem that a health check found.
- * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[], notices?: Finding[]}} Health
+ * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[]}} Health
  */
 
 /** The tab's title gets an emoji, since no icon can be loaded while the node that served the page is down. */
@@ -49,8 +49,7 @@ export function showHealth(health, title, now) {
   const news = health.writable && worst?.code !== 'publishes_refused' ? worst : undefined
   setChildren(summary, ...withInlineCode(news ? `${news.text.replace(ADDRESS, '')} ${health.summary}` : health.summary))
   const titleOf = (finding) => (finding === news ? ADDRESS.exec(news.text)?.[1] ?? '' : finding.text)
-  const listed = [...health.findings, ...(health.notices ?? [])]
-  findings.show(listed.map((finding, n) => ({...finding, text: titleOf(finding), now, n})), ({n}) => n)
+  findings.show(health.findings.map((finding, n) => ({...finding, text: titleOf(finding), now, n})), ({n}) => n)
 }
 
 /**

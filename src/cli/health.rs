@@ -5,8 +5,15 @@ use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
 use crate::domain::{ClockOffset, NodeId, majority};
 use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
 
-/// The health that the node reports. Older versions report none, so it is computed here from the node list.
+/// The cluster's health, with only the findings that need attention.
 pub(super) fn of(cluster: &ClusterBody) -> Health {
+    let mut health = with_notices(cluster);
+    health.findings.retain(Finding::needs_attention);
+    health
+}
+
+/// The health that the node reports. Older versions report none, so it is computed here from the node list.
+pub(super) fn with_notices(cluster: &ClusterBody) -> Health {
     cluster.health.clone().unwrap_or_else(|| Health::of(&observations(cluster)))
 }
 
@@ -21,9 +28,9 @@ pub(super) fn headline(cluster: &ClusterBody) -> String {
     format!("cluster {}, term {}: {up} of {voters} voters are up{ephemeral}", cluster.cluster, cluster.term)
 }
 
-/// The summary, and a line for each finding (detected problem) and each notice.
+/// The summary, and a line for each finding (detected problem).
 pub(super) fn lines(health: &Health) -> impl Iterator<Item = String> {
-    [health.summary.clone()].into_iter().chain(health.findings_and_notices().map(Finding::line))
+    [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line))
 }
 
 /// The input of the health checks.

@@ -69,7 +69,7 @@ impl Monitor {
 
     pub(crate) fn health(&self, cluster: &ClusterState, clocks: &ClockOffsets) -> Health {
         let mut health = Health::of(&self.observations(cluster, clocks));
-        for finding in health.findings.iter_mut().chain(&mut health.notices) {
+        for finding in &mut health.findings {
             finding.since = self.event_log.since(finding).map(Timestamp::as_millis);
         }
         health

@@ -66,8 +66,7 @@ impl EventLog {
         let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();
 
         // Record an outage after the findings that may have caused it.
-        let (outages, others): (Vec<_>, Vec<_>) =
-            health.findings_and_notices().partition(|finding| finding.code.is_outage());
+        let (outages, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.code.is_outage());
         for finding in others.into_iter().chain(outages) {
             events.extend(self.raise(finding, health, now));
         }
@@ -132,7 +131,7 @@ impl EventLog {
     /// Removes resolved findings, and returns the texts of their events.
     fn close_resolved(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<String> {
         let mut texts = Vec::new();
-        let is_reported = |key: Key| health.findings_and_notices().any(|finding| finding.key() == key);
+        let is_reported = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
             let node = observations.nodes.iter().find(|node| Some(node.id.get()) == id);
             if code == FindingCode::CertificateExpiring && is_reported((FindingCode::CertificateExpired, id)) {

@@ -539,6 +539,11 @@ impl Finding {
         })
     }
 
+    /// Whether this is more than a notice. A notice has the status `ok`, and must trigger no alert.
+    pub(crate) fn needs_attention(&self) -> bool {
+        self.status != Severity::Ok
+    }
+
     /// What is wrong and what to do, with the cause if there is one.
     pub(crate) fn line(&self) -> String {
         let cause = self.cause.as_ref().map(|cause| format!(" Cause: {cause}"));

@@ -58,10 +58,6 @@ pub(crate) struct Health {
     pub(crate) summary: String,
     /// Detected problems, most severe first.
     pub(crate) findings: Vec<Finding>,
-    // Released versions of `repl check` treat everything in `findings` as a warning, whatever its status.
-    /// Findings with the status `ok`, which may be intended and need no alert. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) notices: Vec<Finding>,
 }
 
 impl Health {
@@ -69,8 +65,12 @@ impl Health {
         let writable = observations.writable;
         let outage = if writable { None } else { Some(outage(observations)) };
         let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
-        let mut findings: Vec<Finding> =
-            outage.into_iter().chain(per_node).chain(headroom::finding(observations)).collect();
+        let mut findings: Vec<Finding> = outage
+            .into_iter()
+            .chain(per_node)
+            .chain(headroom::finding(observations))
+            .chain(access::finding(observations))
+            .collect();
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
         // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());
@@ -94,13 +94,7 @@ impl Health {
             1 => format!("{state} Can lose 1 more node."),
             nodes => format!("{state} Can lose {nodes} more nodes."),
         };
-
-        let notices = access::finding(observations).into_iter().collect();
-        Self { status, writable, failure_tolerance, summary, findings, notices }
-    }
-
-    pub(crate) fn findings_and_notices(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().chain(&self.notices)
+        Self { status, writable, failure_tolerance, summary, findings }
     }
 
     /// Sets the `problems` that keep this node from joining its cluster as the cause of each outage finding that has

@@ -161,8 +161,7 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
         observations.nodes[1].access = Some(second);
 
         let health = Health::of(&observations);
-        assert_eq!(health.notices.first().map(|notice| &*notice.text), expected);
-        assert_eq!(health.findings, []);
+        assert_eq!(health.findings.first().map(|finding| &*finding.text), expected);
         assert_eq!(health.status, Severity::Ok);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -65,7 +66,12 @@ fn routes() -> Router<Arc<App>> {
         .route("/metrics", get(metrics_page::page))
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
-        .route("/cluster", get(async |State(app): State<Arc<App>>| Json(ClusterBody::for_monitors(&app.node))))
+        .route(
+            "/cluster",
+            get(async |State(app): State<Arc<App>>, headers: HeaderMap| {
+                Json(ClusterBody::for_monitors(&app.node).hide_notices_from_check(&headers))
+            }),
+        )
         .fallback(async || {
             Problem::of(
                 ErrorCode::RouteNotFound,

@@ -198,7 +198,7 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
 
     let help = "1 for each problem that the health check detects, by code and affected node";
     let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
-    for finding in &health.findings {
+    for finding in health.findings.iter().filter(|finding| finding.needs_attention()) {
         let node = finding.node.map(|node| node.to_string()).unwrap_or_default();
         ConstGauge::new(1_i64).encode(encoder.encode_family(&[("code", finding.code.name()), ("node", node)])?)?;
     }

@@ -16,6 +16,7 @@ import {skipWithout} from './support/proxy.js'
 import {until, untilEqual} from './support/until.js'
 
 const GREEN = {colour: 'rgb(228, 247, 237)', icon: 'icon.svg', title: 'Cluster'}
+const YELLOW = {...GREEN, colour: 'rgb(254, 243, 199)'}
 const AMBER = {colour: 'rgb(251, 191, 36)', icon: 'warning.svg', title: '🟠'}
 const RED = {colour: 'rgb(200, 24, 42)', icon: 'critical.svg', title: '🔴'}
 
@@ -164,6 +165,14 @@ test('while the service that checks session cookies is down, a token opens the c
   await page.reload()
   await signIn(page, token('olga', '--admin'))
   await expectBanner(page, AMBER, 'Node 1 gets no response, or an error, from the auth URL', 'Check your application')
+})
+
+test('a notice is yellow, and raises no alarm in the tab', {skip}, async (t) => {
+  const first = await Broker.start(t, '--bootstrap')
+  await Broker.start(t, '--join', first.peer, '--auto-create')
+  const page = await open(t, first)
+  await expectBanner(page, YELLOW, '--auto-create', 'Unless that is intended')
+  await checkAccessibility(page, 'a notice')
 })
 
 test('a removed node that comes back is amber', {skip}, async (t) => {

@@ -55,7 +55,7 @@ fn summary(cluster: &ClusterBody) -> String {
     {
         lines.push(format.to_string());
     }
-    lines.extend(health::lines(&health::of(cluster)));
+    lines.extend(health::lines(&health::with_notices(cluster)));
     if cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down) {
         lines.push("The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned());
     }

@@ -2,7 +2,8 @@
 
 use std::{fs, slice};
 
-use serde_json::json;
+use reqwest::Method;
+use serde_json::{Value, json};
 
 use crate::support::ca::TestCa;
 use crate::support::cluster::{
@@ -316,17 +317,25 @@ async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_al
     cluster.add(&["--bootstrap", "--token-secret-file", &secret]).await;
     let open = cluster.join().await;
 
-    let notice = wait_until("/cluster has a notice", async || {
-        at(&cluster, open).json("/cluster").await["health"]["notices"].get(0).cloned()
+    let url = format!("{}/cluster", cluster.url(open));
+    let notice = wait_until("/cluster has the notice", async || {
+        let response = cluster.client.request(Method::GET, &url).header("user-agent", "curl").send().await.ok()?;
+        let body: Value = serde_json::from_slice(&response.bytes().await.ok()?).ok()?;
+        body["health"]["findings"]
+            .as_array()?
+            .iter()
+            .find(|finding| finding["code"] == "access_settings_differ")
+            .cloned()
     })
     .await;
     let text = notice["text"].as_str().expect("a text");
-    assert_eq!(notice["code"], "access_settings_differ");
     assert_eq!(notice["status"], "ok");
     cluster.nodes[0].wait_for_log(text).await;
     let is_shown = async || cluster.nodes[0].admin(&["status"]).await.contains(text).then_some(());
     wait_until("repl cluster status shows the notice", is_shown).await;
 
+    // This client sends the same headers as the released `repl check`, which alerts on every finding.
+    assert!(!at(&cluster, open).get("/cluster").await.contains("access_settings_differ"));
     assert!(!at(&cluster, open).get("/metrics").await.contains("access_settings_differ"));
     wait_until("repl check succeeds", async || {
         run_command(repl(&["check", "--server", cluster.url(open)])).await.status.success().then_some(())
