@@ -304,3 +304,14 @@ fn error_as_sentence(error: &dyn ToString) -> String {
     let first = characters.next().map(char::to_uppercase).into_iter().flatten();
     first.chain(characters).chain(['.']).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_without_a_leader_is_told_how_to_get_one() {
+        let problem = format!("{:?}", Problem::from(AdminCommandError::NoLeader));
+        assert!(problem.contains("Start the missing voters first, even to remove one"), "{problem}");
+    }
+}

@@ -72,6 +72,7 @@ async fn the_former_members_of_a_recovered_cluster_do_not_confirm_each_other_or_
     cluster.nodes.iter_mut().for_each(Node::kill);
     let (code, text) = cluster.nodes[0].run(&["recover", "--force-new-cluster"]).await;
     assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("Start it while the other nodes are stopped"), "{text}");
     cluster.nodes[0].start().await;
 
     // The second node doesn't ask the recovered one, so it is still starting when the third one asks it.
