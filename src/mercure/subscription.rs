@@ -97,6 +97,12 @@ impl ActiveSubscription {
         serde_json::from_str(member_data).ok()
     }
 
+    /// The selector and the payload, by which a page recognises a user's subscription after a reload. `None` without a
+    /// payload.
+    pub(crate) fn into_selector_and_payload(self) -> Option<(String, String)> {
+        Some((self.selector, self.payload?.to_string()))
+    }
+
     /// The protocol version that the subscriber uses.
     pub(super) fn version(&self) -> ProtocolVersion {
         if self.syntax == Syntax::Template { ProtocolVersion::V0 } else { ProtocolVersion::V1 }

@@ -13,6 +13,7 @@
 pub(super) mod expiry;
 pub(super) mod profile;
 pub(super) mod reconcile;
+mod reloads;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,8 @@ struct LocalMembers {
     expiring: BTreeSet<(Instant, Membership)>,
     /// The memberships that have to be reported if they differ from the replicated state.
     changed: BTreeSet<Membership>,
+    /// When each Mercure subscription in `changed` started or ended. See [`reloads`].
+    hub_change_times: BTreeMap<Membership, Instant>,
     /// Members whose grace period has ended by this time may be removed. `None` suspends all removals.
     expiry_cutoff: Option<Instant>,
     /// Counts the extensions of all running grace periods, which are granted when clients can't reconnect. Comparing
@@ -207,6 +210,9 @@ impl LocalMembers {
         if let Some(expires) = member.expires.take() {
             self.expiring.remove(&(expires, membership.clone()));
         }
+        if membership.0.is_hub() {
+            self.hub_change_times.insert(membership.clone(), Instant::now());
+        }
         self.changed.insert(membership);
     }
 
@@ -226,6 +232,7 @@ impl LocalMembers {
         } else if membership.0.is_hub() {
             // The hub needs no grace period, because a client that reconnects is a new subscriber.
             self.members.remove(&membership);
+            self.hub_change_times.insert(membership.clone(), Instant::now());
             self.changed.insert(membership);
         } else {
             self.begin_grace_period(membership, expires);
@@ -312,7 +319,7 @@ impl LocalMembers {
     }
 
     /// Takes the next batch of joins and leaves to replicate, and returns whether there may be more. Expired members
-    /// only fill the rest of the batch, so that they don't delay joins.
+    /// only fill the rest of the batch, so that they don't delay joins. The hub's changes are sorted by time.
     fn take_changes(&mut self) -> (Vec<MembershipChange>, bool) {
         let has_more = (self.changed.len()..MEMBERS_PER_BATCH_MAX).all(|_| self.expire_next());
 
@@ -321,9 +328,12 @@ impl LocalMembers {
             && let Some(membership) = self.changed.pop_first()
         {
             let data = self.members.get(&membership).map(|member| member.shown_profile.data.clone());
-            changes.push((membership, data));
+            let changed_at = self.hub_change_times.remove(&membership);
+            changes.push((changed_at, (membership, data)));
         }
-        (changes, has_more)
+
+        changes.sort_by_key(|(changed_at, _)| *changed_at);
+        (changes.into_iter().map(|(_, change)| change).collect(), has_more)
     }
 }
 
@@ -494,6 +504,16 @@ mod tests {
         let presence = LocalPresence::default();
         drop(presence.join(presence_user("ada"), None, vec![TopicName::hub()], Duration::ZERO));
         assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_changes_of_the_hub_are_taken_in_the_order_in_which_they_happened() {
+        let presence = LocalPresence::default();
+        let subscribe = |id| presence.join(presence_user(id), None, vec![TopicName::hub()], Duration::ZERO);
+        drop(subscribe("old"));
+        tokio::time::advance(Duration::from_millis(1)).await;
+        let _new = subscribe("new");
+        assert_eq!(changes(&presence), [("old".to_owned(), false), ("new".to_owned(), true)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::reconcile::PresenceReporter;
+use super::reloads::{HubChange, replaced_subscriptions};
 use super::{Membership, MembershipChange, WRITE_TIMEOUT};
 use crate::domain::{TopicName, UserId};
 use crate::node::write::WriteError;
@@ -20,6 +21,8 @@ struct UnreplicatedChanges {
     /// The users who have joined topics that don't exist. These joins need a separate command.
     joins_of_missing_topics: Vec<PresenceEntry>,
     left: Vec<Membership>,
+    /// The joins and leaves that are Mercure subscriptions, oldest first.
+    hub_changes: Vec<HubChange>,
     limit_check: MemberLimitCheck,
 }
 
@@ -59,9 +62,16 @@ impl PresenceReporter {
     pub(super) async fn report(&self, changes: &[MembershipChange]) -> Result<u64, WriteError> {
         let node = self.consensus.node();
         let replica = self.consensus.replica();
-        let UnreplicatedChanges { joined, joins_of_missing_topics, left, limit_check } =
+        let UnreplicatedChanges { joined, joins_of_missing_topics, mut left, hub_changes, limit_check } =
             replica.read(|machine| self.unreplicated_changes(machine, changes));
         limit_check.log_refusals();
+
+        let replaced = replaced_subscriptions(hub_changes);
+        if !replaced.is_empty() {
+            left.retain(|membership| !replaced.contains(membership));
+            let ends = Command::UpdatePresence { node, joined: Vec::new(), left: replaced.into_iter().collect() };
+            self.write_report(&ends).await?;
+        }
 
         let mut skipped = 0;
         // These joins are written before the leaves, so that a user who switches topics stays online.
@@ -80,6 +90,14 @@ impl PresenceReporter {
         let mut report = UnreplicatedChanges::default();
         for ((topic, user), data) in changes {
             let known = machine.presence_entry(topic, user, self.consensus.node());
+            if topic.is_hub() {
+                report.hub_changes.extend(match (known, data) {
+                    (None, Some(Some(new))) => Some(HubChange::Start(new.clone())),
+                    (Some(Some(old)), None) => Some(HubChange::End((topic.clone(), user.clone()), old.clone())),
+                    _ => None,
+                });
+            }
+
             match data {
                 Some(data) if known != Some(data.as_ref()) => {
                     let (has_presence, joined) = if machine.has_topic(topic) {
