@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
@@ -104,6 +104,10 @@ impl Admin {
     /// Creates a client of the socket at `path`. Does not connect yet.
     pub(super) fn new(path: PathBuf) -> io::Result<Self> {
         Ok(Self { path, runtime: Builder::new_current_thread().enable_all().build()? })
+    }
+
+    pub(super) fn socket_path(&self) -> &Path {
+        &self.path
     }
 
     pub(super) fn get(&self, route: &str) -> Result<ResponseBody, AdminError> {

@@ -1,5 +1,5 @@
 //! What differs between Linux, where nodes run in production, and macOS, where people develop.
-//! The module also has the [writeback] of large files, and the [CPU clocks](cpu_time).
+//! The module also has the [pacer] of background I/O, and the [CPU clocks](cpu_time).
 //!
 //! `linux.rs` and `fallbacks.rs` have the same items, and no other module asks which system it runs on. The feature `fallbacks`
 //! selects the second on Linux too, so that `make macos` can run it.
@@ -8,17 +8,17 @@
 //! use `F_FULLFSYNC` there, which empties it. So `clippy.toml` refuses a plain `fsync`.
 
 mod cpu_time;
+mod pacer;
 #[cfg_attr(all(target_os = "linux", not(feature = "fallbacks")), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "fallbacks"), path = "fallbacks.rs")]
 mod system;
-mod writeback;
 
 use std::env;
 use std::path::PathBuf;
 
 pub(crate) use self::cpu_time::{process_cpu_time, thread_cpu_time};
+pub(crate) use self::pacer::{PacedWriter, Pacer, STEP_BYTES_MAX};
 pub(crate) use self::system::*;
-pub(crate) use self::writeback::{SyncingWriter, Unsynced};
 
 /// Returns a directory for temporary files in which the relative path `socket` fits the length limit for Unix socket
 /// paths: `TMPDIR` if it is short enough, and otherwise `/tmp`.

@@ -5,7 +5,7 @@ mod replace;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -21,7 +21,7 @@ use super::progress::Progress;
 use super::start_hint::start_command;
 use super::{EnvVars, command, exit, ownership, report};
 use crate::config::Config;
-use crate::platform::SyncingWriter;
+use crate::platform::Pacer;
 use crate::server::{self, BackupOrigin, BackupSummary};
 
 const AFTER_HELP: &str = "\
@@ -152,9 +152,16 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
     let written = (|| {
         // As private as the data directory, since it contains the same messages.
         let out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+
+        // The admin socket is normally in the data directory, so it shows which disk has the node's log.
+        let device = out.metadata()?.dev();
+        let shares_disk = fs::metadata(admin.socket_path()).is_ok_and(|socket| socket.dev() == device);
+        let pacer = if shares_disk { Pacer::for_shared_disk() } else { Pacer::default() };
+        let mut out = pacer.writer(out);
+
         let progress = Progress::start(SAVING);
-        let report = admin.download_backup(SyncingWriter::new(&out), &progress)?;
-        out.sync_all()?;
+        let report = admin.download_backup(&mut out, &progress)?;
+        out.file().sync_all()?;
         drop(progress);
         warn_of(report);
         if report.missing_messages > 0 && file.exists() {

@@ -199,6 +199,12 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
     steps.into_iter().flatten().collect()
 }
 
+/// Whether maintenance must run at the disk's full speed, even if that delays publishes: space is running low, or the
+/// sweep has used half of its time.
+pub(super) fn is_urgent(disk: &StorageUsage, ages: &MaintenanceAges) -> bool {
+    disk.free_space.headroom != Headroom::Plenty || ages.oldest_unswept_deletion > ages.erase_within / 8 * 5
+}
+
 fn purge_target_for_space(disk: &StorageUsage, followers: &FollowerProgress) -> Option<u64> {
     let is_smaller_than_snapshot = disk.log_bytes < disk.store_bytes;
     let (upto, waits) = match disk.free_space.headroom {
@@ -335,6 +341,20 @@ mod tests {
             ReclaimSpace { spare_bytes: 3 * MIB, is_urgent: true },
         ];
         assert_eq!(plan_for(&[LOW]), without);
+    }
+
+    #[test]
+    fn maintenance_is_urgent_if_space_is_low_or_erasure_is_late() {
+        let is_urgent_if = |given: Given| {
+            let mut case = Case::default();
+            case.ages.erase_within = seconds(800);
+            given(&mut case);
+            is_urgent(&case.disk, &case.ages)
+        };
+        assert!(is_urgent_if(LOW));
+        assert!(is_urgent_if(FULL));
+        assert!(is_urgent_if(|case| case.ages.oldest_unswept_deletion = seconds(501)));
+        assert!(!is_urgent_if(|case| case.ages.oldest_unswept_deletion = seconds(500)));
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::consensus::codec::CodecError;
 use crate::consensus::transport::call::AskError;
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
-use crate::platform::Unsynced;
+use crate::platform::STEP_BYTES_MAX;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{self, Import, Space, Store, StoreError};
@@ -229,7 +229,7 @@ pub(super) async fn remove_downloads(dir: &Path, kept: Option<&Path>) -> io::Res
 async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64, SnapshotError> {
     let mut file = fs::OpenOptions::new().create(true).append(true).open(path).await?;
     let mut offset = file.metadata().await?.len();
-    let mut unsynced = Unsynced::default();
+    let mut unsynced_bytes = 0;
 
     while offset < offer.bytes {
         let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
@@ -239,8 +239,10 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
         }
 
         file.write_all(&data).await?;
-        if unsynced.is_due_with(data.len()) {
+        unsynced_bytes += data.len();
+        if unsynced_bytes >= STEP_BYTES_MAX {
             file.sync_data().await?;
+            unsynced_bytes = 0;
         }
         offset += data.len() as u64;
     }

@@ -70,6 +70,8 @@ impl StateMachine {
     /// anything else runs. This must not wait for other tasks, which may themselves wait for applying.
     async fn checkpoint_if_backlogged(&self) -> io::Result<()> {
         if self.replica.read(|machine| self.checkpoints.has_backlog(machine)) {
+            // Applying now waits for the checkpoint that is in progress.
+            self.replica.store().pacer().suspend();
             checkpoint::begin(&self.replica).await.map_err(io::Error::other)?;
         }
         Ok(())
@@ -112,6 +114,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             }
 
+            self.replica.store().pacer().note_logged(bytes);
             let (outcomes, events) = self.replica.apply(entries)?;
             let wake_on_drop = self.producer.stage(&events);
             self.replica.publish_progress();

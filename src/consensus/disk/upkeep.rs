@@ -8,7 +8,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::checkpoint::{self, CheckpointOptions};
-use super::plan::{FollowerProgress, Headroom, MaintenanceAges, MaintenanceStep, PendingChanges, StorageUsage, plan};
+use super::plan::{
+    FollowerProgress, Headroom, MaintenanceAges, MaintenanceStep, PendingChanges, StorageUsage, is_urgent, plan,
+};
 use super::replica::CheckpointError;
 use super::{repair, snapshot};
 use crate::consensus::{Consensus, Inner};
@@ -100,11 +102,14 @@ impl MaintenanceLoop {
                 self.had_headroom_at = Instant::now();
             }
 
-            for step in plan(&disk, &self.maintenance_ages(), &self.follower_progress()) {
+            let ages = self.maintenance_ages();
+            replica.store().pacer().set_urgent(is_urgent(&disk, &ages));
+            for step in plan(&disk, &ages, &self.follower_progress()) {
                 self.run_step(step, started.elapsed().clamp(MAINTENANCE_INTERVAL, CHECKPOINT_WAIT)).await?;
             }
         }
 
+        replica.store().pacer().set_urgent(true);
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
             repair::scrub_metadata_before_stop(replica).await?;

@@ -120,6 +120,9 @@ impl Consensus {
             // lost. openraft ignores such a snapshot, so nothing is downloaded.
             SnapshotData::Store(replica.store())
         } else {
+            // The log gets no entries until the snapshot is installed.
+            replica.store().pacer().suspend();
+
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
             let has_refused = self.refused_snapshot().is_some();
             let dir = &self.inner.incoming_dir;

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use super::error::StoreError;
 use super::segment::SEGMENT_BYTES_MAX;
+use crate::platform::Pacer;
 use crate::storage::Space;
 use crate::storage::durable::{DirectoryLock, create_directory, sync_directory};
 
@@ -41,6 +42,7 @@ pub(super) struct Directory {
     path: PathBuf,
     /// The size at which a segment is full. Rows that are stored twice count twice.
     pub(super) segment_bytes: u64,
+    pub(super) pacer: Pacer,
     last_segment_number: AtomicU64,
     retired: Mutex<BTreeMap<u64, RetiredSegment>>,
     _lock: DirectoryLock,
@@ -77,6 +79,7 @@ impl Directory {
         Ok(Self {
             path: path.to_owned(),
             segment_bytes,
+            pacer: Pacer::default(),
             last_segment_number: AtomicU64::new(0),
             retired: Mutex::default(),
             _lock: lock,

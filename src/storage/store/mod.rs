@@ -63,6 +63,7 @@ use self::directory::Directory;
 use self::key::Key;
 use self::segments::Segments;
 use super::{SetAside, Space};
+use crate::platform::Pacer;
 use crate::state::rows::PackedKey;
 
 pub use self::error::StoreError;
@@ -269,6 +270,11 @@ impl Store {
     pub(crate) fn space(&self) -> Result<Space, StoreError> {
         let dir = self.inner.directory.path();
         Space::of(dir).map_err(StoreError::io("cannot read", dir))
+    }
+
+    /// Paces the writes of segments, and the reads of many rows. Reading a single row for a client is never paced.
+    pub(crate) fn pacer(&self) -> &Pacer {
+        &self.inner.directory.pacer
     }
 
     fn contents(&self) -> RwLockReadGuard<'_, Contents> {

@@ -8,7 +8,7 @@ use tracing::{debug, info};
 use super::commit::{WriteState, Writer};
 use super::database::{BATCH_RESERVATION_BYTES_MIN, SledChanges};
 use super::segment::{ROWS_MAX, SEGMENT_BYTES_MAX};
-use super::segments::{SegmentUsage, Segments, Update, UpdateBuilder};
+use super::segments::{RowRef, SegmentUsage, Segments, Update, UpdateBuilder};
 use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk};
 
@@ -171,13 +171,16 @@ impl Store {
     /// Measures and saves the size of the evicted messages and idempotency keys that a segment's live rows still
     /// contain. It skips the packed rows that have none. The caller must hold the writer lock.
     fn measure_evicted_bytes(&self, usage: &SegmentUsage) -> Result<(), StoreError> {
-        let rows = self.segments().live_rows(usage)?;
+        let mut rows = self.segments().live_rows(usage)?;
         let boundaries = EvictionBoundaries::for_rows(&rows, &self.segments())?;
 
+        rows.retain(|row| boundaries.first_retained_key_after(&row.key.0).is_some());
+        let sizes: Vec<u64> = rows.iter().map(RowRef::bytes).collect();
+
         let mut bytes = 0;
-        for row in rows.iter().filter(|row| boundaries.first_retained_key_after(&row.key.0).is_some()) {
-            let retained = boundaries.trim(row.key, row.read()?);
-            bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
+        for ((key, value), size) in bulk::read(rows).zip(sizes) {
+            let retained = boundaries.trim(key, value?);
+            bytes += size.saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
         }
 
         self.inner.contents.write().segments.set_evicted_bytes(usage.segment.number(), bytes);

@@ -29,7 +29,7 @@ use super::directory::{Directory, RetiredSegment};
 use super::error::StoreError;
 use super::index::RowLocation;
 use super::key::Key;
-use crate::platform;
+use crate::platform::{self, PacedWriter};
 use crate::state::rows;
 use crate::storage::descriptors;
 use crate::storage::durable::as_instant;
@@ -149,13 +149,14 @@ impl SegmentFile {
         self.paths.first().expect("a segment has a file")
     }
 
-    /// Reads a range of bytes from the first file in which it is intact, and also returns whether any damage was found.
+    /// Reads `len` bytes with `fill` from the first file that has them intact. Also returns whether it found damage.
     ///
     /// `crc_xor` returns the XOR of the actual and the expected checksum. If no file is intact and `may_correct_bit`
     /// is set, a single flipped bit is corrected. `describe_mismatch` provides the error text for a wrong checksum.
     fn read(
         &self,
-        (offset, len): (u32, u32),
+        len: u32,
+        fill: impl Fn(&File, &mut [u8]) -> io::Result<()>,
         may_correct_bit: bool,
         crc_xor: impl Fn(&[u8]) -> u32,
         describe_mismatch: impl Fn() -> String,
@@ -165,7 +166,7 @@ impl SegmentFile {
 
         for path in &self.paths {
             let mut bytes = vec![0; len as usize];
-            let problem = match File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
+            let problem = match File::open(path).and_then(|file| fill(&file, &mut bytes)) {
                 Ok(()) if crc_xor(&bytes) == 0 => return Ok((bytes, !problems.is_empty())),
                 Ok(()) => {
                     if may_correct_bit
@@ -194,7 +195,8 @@ impl SegmentFile {
     /// rows unreachable. A wrong correction can't go unnoticed: rows have their own checksums, and the table's message
     /// summaries are checked against the digests of their topics.
     fn read_table(&self, TableLocation { offset, len, crc }: TableLocation) -> Result<Table, StoreError> {
-        let read = self.read((offset, len), true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
+        let fill = |file: &File, bytes: &mut [u8]| self.directory.pacer.read_exact_at(file, bytes, offset.into());
+        let read = self.read(len, fill, true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
         read.map(|(bytes, was_damaged)| Table { bytes, was_damaged })
     }
 
@@ -326,11 +328,12 @@ impl Segment {
 
     /// Reads and verifies the value of a row, and records whether the row is damaged.
     pub(super) fn read(&self, row: u16, key: Key) -> Result<Vec<u8>, StoreError> {
-        let span = self.row_offset_and_len(row);
+        let (offset, len) = self.row_offset_and_len(row);
+        let fill = |file: &File, bytes: &mut [u8]| file.read_exact_at(bytes, offset.into());
         let crc_xor = |bytes: &[u8]| crc_difference(key, bytes);
-        let describe_mismatch = || format!("has a damaged row at offset {}", span.0);
+        let describe_mismatch = || format!("has a damaged row at offset {offset}");
 
-        match self.file.read(span, self.is_metadata(), crc_xor, describe_mismatch) {
+        match self.file.read(len, fill, self.is_metadata(), crc_xor, describe_mismatch) {
             Ok((mut bytes, was_damaged)) => {
                 bytes.drain(..CRC_BYTES.min(bytes.len()));
 
@@ -348,8 +351,8 @@ impl Segment {
         }
     }
 
-    /// Reads and verifies the values of `rows`, which must be in file order. Rows that are close together are read with
-    /// one system call.
+    /// Reads and verifies the values of `rows`, which must be in file order. Rows that are close together are read as
+    /// one range. The reads are paced.
     pub(super) fn read_many(&self, rows: &[(u16, Key)]) -> Vec<Result<Vec<u8>, StoreError>> {
         let file = File::open(self.file.path()).ok();
         let mut values = Vec::with_capacity(rows.len());
@@ -365,7 +368,7 @@ impl Segment {
         values
     }
 
-    /// Reads nearby rows with one system call. Returns `None` if the read fails, if a requested row is damaged, or if
+    /// Reads nearby rows as one range. Returns `None` if the read fails, if a requested row is damaged, or if
     /// any row from the first to the last, requested or not, was damaged when it was last read.
     fn read_coalesced(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
         let first = run.first()?.0;
@@ -376,7 +379,7 @@ impl Segment {
 
         let (start, _) = self.row_offset_and_len(first);
         let mut bytes = vec![0; (self.row_end_offset(last) - start) as usize];
-        file.read_exact_at(&mut bytes, start.into()).ok()?;
+        self.file.directory.pacer.read_exact_at(file, &mut bytes, start.into()).ok()?;
 
         let verified = |(row, key): &(u16, Key)| {
             let (offset, len) = self.row_offset_and_len(*row);
@@ -415,7 +418,15 @@ impl Segment {
     /// it only when the first file fails.
     pub(super) fn compare_files(&self) -> Result<(), StoreError> {
         let [file, copy] = self.file.paths.as_slice() else { return Ok(()) };
-        let differ = match fs::read(file).and_then(|bytes| Ok(bytes != fs::read(copy)?)) {
+        let read = |path: &Path| -> io::Result<Vec<u8>> {
+            let file = File::open(path)?;
+            let mut bytes = vec![0; self.table.offset as usize + self.table.len as usize];
+            self.file.directory.pacer.read_exact_at(&file, &mut bytes, 0)?;
+            Ok(bytes)
+        };
+
+        let differ = match read(file).and_then(|bytes| Ok(bytes != read(copy)?)) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => true,
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_sector(&error) => true,
             compared => compared.map_err(StoreError::io("cannot read", file))?,
         };
@@ -456,7 +467,7 @@ impl Segment {
 /// Writes a new segment. Dropping an unfinished writer deletes its files.
 #[derive(Debug)]
 pub(super) struct SegmentWriter {
-    outputs: Vec<BufWriter<File>>,
+    outputs: Vec<BufWriter<PacedWriter>>,
     file: SegmentFile,
     offsets: Vec<u32>,
     end: u32,
@@ -468,7 +479,8 @@ impl SegmentWriter {
         let file = SegmentFile::new(directory, directory.next_segment_number(), is_metadata, false);
         let create = |path: &PathBuf| {
             let out = descriptors::retry_while_exhausted(|| File::create_new(path));
-            Ok(BufWriter::with_capacity(WRITE_BUFFER_BYTES, out.map_err(StoreError::io("cannot create", path))?))
+            let out = out.map_err(StoreError::io("cannot create", path))?;
+            Ok(BufWriter::with_capacity(WRITE_BUFFER_BYTES, directory.pacer.writer(out)))
         };
         let outputs = file.paths.iter().map(create).collect::<Result<_, StoreError>>()?;
         Ok(Self { outputs, file, offsets: vec![0], end: 0, table: Vec::new() })
@@ -502,7 +514,7 @@ impl SegmentWriter {
             out.flush().map_err(cannot_write())?;
         }
         for out in &self.outputs {
-            out.get_ref().sync_data().map_err(cannot_write())?;
+            out.get_ref().file().sync_data().map_err(cannot_write())?;
         }
 
         let len = u32::try_from(self.table.len()).expect("a table is a few times as long as its rows at most");
