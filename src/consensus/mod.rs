@@ -65,6 +65,7 @@ pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
 pub(crate) use self::disk::plan::{FreeSpace, Headroom};
+use self::disk::receiver::SnapshotReceiver;
 pub use self::disk::recovery::{Recovered, RecoveryError, recover};
 pub(crate) use self::disk::recovery::{open_log, recover_reporting_disk_full};
 pub(crate) use self::disk::redundancy::MajorityCopy;
@@ -160,7 +161,7 @@ struct Inner {
     incoming_dir: PathBuf,
     timing: Timing,
     /// Held while a snapshot is fetched and installed, so that only one installation runs at a time.
-    snapshot_install_lock: tokio::sync::Mutex<()>,
+    snapshot_install_lock: tokio::sync::Mutex<SnapshotReceiver>,
     /// Serializes membership changes, since openraft allows only one at a time.
     membership_lock: tokio::sync::Mutex<()>,
     /// When this node last accepted an append of the leader.

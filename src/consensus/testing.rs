@@ -3,13 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{CheckpointOptions, ClusterNode, Consensus, Erasure, Options, Peers, Timing, recover};
+use super::disk::exports::SnapshotExports;
+use super::transport::wire::{ReadSnapshot, SnapshotChunk};
+use super::{CheckpointOptions, ClusterNode, Consensus, Erasure, Options, Peers, Timing, codec, recover};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId};
-use crate::rpc::Endpoint;
+use crate::rpc::{Channel, Connection, Endpoint, Peer, Target};
 use crate::state::{DedupWindow, Quotas};
 use crate::storage::{Log, LogOptions};
 use crate::task::Supervisor;
@@ -59,4 +62,21 @@ pub(super) async fn start_first_node_on(
     let consensus = Box::pin(launch).await.expect("it starts");
     assert!(timeout(TEST_TIMEOUT, consensus.wait(|now| now.leader == Some(node))).await.expect("it is elected"));
     consensus
+}
+
+/// A node that serves its snapshots. `alter` gets each chunk with its offset, and may change it.
+pub(super) async fn serve_snapshots(exports: SnapshotExports, alter: fn(u64, &mut SnapshotChunk)) -> Peer {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.expect("a caller");
+        let mut connection = Connection::accept(&endpoint(1), stream, |_| None).await.expect("a peer");
+        while let Some(request) = connection.next_request().await {
+            let read: ReadSnapshot = codec::decode(&request.payload).expect("a request");
+            let mut chunk = exports.read(&read).await.expect("readable");
+            alter(read.offset, &mut chunk);
+            request.replier.respond(codec::encode(&chunk)).expect("within the size limit");
+        }
+    });
+    Peer::new(endpoint(1), Target::new(address, None, Channel::Snapshot))
 }

@@ -206,3 +206,8 @@ pub(in crate::consensus) fn scale_by_ratio(bytes: u64, now: u64, before: u64) ->
 pub(super) fn with_import_overhead(bytes: u64) -> u64 {
     bytes.saturating_add(IMPORT_OVERHEAD_BYTES_MAX.min(bytes))
 }
+
+/// The free space in which the rows of any snapshot of this size fit, even [those that grow most](OversizedSnapshot).
+pub(super) fn space_needed_for_streaming(bytes: u64) -> u64 {
+    bytes.saturating_mul(2).saturating_add(IMPORT_OVERHEAD_BYTES_MAX)
+}

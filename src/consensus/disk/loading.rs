@@ -11,7 +11,7 @@ use crate::consensus::codec;
 use crate::state::{
     self, CheckpointSummary, Machine, MachineBuilder, RestoreError, RowCounts, Salvage, UnindexedTopics, rows,
 };
-use crate::storage::{Row, Store, StoreError, exported_rows};
+use crate::storage::{Row, Staging, Store, StoreError, exported_rows};
 
 type LoadResult = Result<(Machine, StoreMetadata), SnapshotError>;
 
@@ -85,6 +85,14 @@ pub(super) fn validate_export(
     };
 
     Ok((contents.map_err(snapshot_error)?, decode_metadata(metadata_row)?))
+}
+
+/// Checks that a node could start from the rows of an import, and thereby stages them. Takes bounded memory.
+pub(super) fn validate_import(import: &Staging<'_>) -> Result<StoreMetadata, SnapshotError> {
+    let mut metadata_row = None;
+    let rows = import.rows().inspect(|row| capture_raft_metadata_row(row, &mut metadata_row));
+    Machine::validate_rows(rows, || Ok(import.rows())).map_err(snapshot_error)?;
+    decode_metadata(metadata_row)
 }
 
 /// Reads how many rows of each kind the store should hold, according to the counters that the checkpoint saved.

@@ -9,6 +9,7 @@ pub(super) mod loading;
 pub(super) mod log_storage;
 pub(super) mod new_cluster;
 pub(super) mod plan;
+pub(super) mod receiver;
 pub(super) mod recovery;
 pub(super) mod redundancy;
 pub(super) mod repair;

@@ -2,14 +2,15 @@
 //!
 //! A snapshot is the store's rows (key-value records) at one checkpoint, in the format of an exported file. The
 //! receiver reads it in chunks, at its own pace, and can resume after an interruption. The leader tells a follower to
-//! [`receive`] it and [`install`] it; a node that has lost its store asks for one at startup. openraft stops a node
-//! whose installation fails, so the rows are checked and written before openraft is given the snapshot. Installing only
-//! loads them, [in place of](Replica::replace) the old state.
+//! [receive](super::receiver) it and [`install`] it; a node that has lost its store asks for one at startup. openraft
+//! stops a node whose installation fails, so the rows are checked and written before openraft is given the snapshot.
+//! Installing only loads them, [in place of](Replica::replace) the old state.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use thiserror::Error;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
@@ -86,6 +87,11 @@ impl From<AskError> for SnapshotError {
 }
 
 impl SnapshotError {
+    /// Reports an invalid export as damage in transit, since its source has verified it.
+    pub(super) fn in_transfer(self) -> Self {
+        if matches!(self, Self::Store(StoreError::BadExport { .. })) { Self::Damaged } else { self }
+    }
+
     pub(in crate::consensus) fn is_disk_full(&self) -> bool {
         match self {
             Self::File(error) => matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded),
@@ -118,6 +124,21 @@ impl ReceivedSnapshot {
         received
     }
 
+    /// Verifies and stages a snapshot in one pass over `input`. Does blocking I/O.
+    pub(super) fn stream(store: &Store, input: impl Read) -> Result<Self, SnapshotError> {
+        let staging = store.begin_streamed_import(input)?;
+        let metadata = loading::validate_import(&staging)?;
+        Ok(Self { import: staging.finish()?, metadata })
+    }
+
+    /// Fails unless this snapshot has the last entry and the membership that were offered.
+    pub(super) fn check_against(self, offer: &SnapshotOffer) -> Result<Self, SnapshotError> {
+        if SnapshotMeta::from(self.metadata.clone()) != offer.meta {
+            return Err(SnapshotError::Rows("they don't match the offer".to_owned()));
+        }
+        Ok(self)
+    }
+
     /// Replaces the store's rows with the rows of this snapshot.
     pub(super) async fn replace_store_rows(self, store: Store) -> Result<Store, StoreError> {
         task::spawn_blocking(move || store.finish_import(self.import)).await.expect("an import never panics")
@@ -128,7 +149,7 @@ impl ReceivedSnapshot {
 ///
 /// At startup, calling `store` moves the damaged store aside. It is therefore called only once the download has
 /// succeeded, or needs the old store's disk space.
-pub(in crate::consensus) async fn receive(
+pub(super) async fn receive(
     source: &Peer,
     offer: &SnapshotOffer,
     dir: &Path,
@@ -152,16 +173,13 @@ pub(in crate::consensus) async fn receive(
     };
 
     match attempt.await {
-        Ok(received) if SnapshotMeta::from(received.metadata.clone()) != offer.meta => {
-            Err(SnapshotError::Rows("they don't match the offer".to_owned()))
-        }
         Err(error) if error.is_disk_full() => {
             space.record_refused_snapshot(offer.bytes);
             // Delete the download to free its space. Errors are ignored, since the file may have been deleted already.
             let _ = fs::remove_file(&path).await;
             Err(error)
         }
-        received => received,
+        received => received?.check_against(offer),
     }
 }
 
@@ -205,7 +223,7 @@ pub(super) async fn wait_for_disk_space(dir: &Path, space: &DiskSpace) {
 }
 
 /// Returns the download path in `dir` for this snapshot, and deletes the partial downloads of other snapshots.
-async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
+pub(super) async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
@@ -232,12 +250,7 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
     let mut unsynced_bytes = 0;
 
     while offset < offer.bytes {
-        let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
-        let data = chunk.data.ok_or(SnapshotError::Gone)?;
-        if data.is_empty() || crc32c::crc32c(&data) != chunk.crc32c {
-            return Err(SnapshotError::Damaged);
-        }
-
+        let data = fetch_chunk(source, offer, offset).await?;
         file.write_all(&data).await?;
         unsynced_bytes += data.len();
         if unsynced_bytes >= STEP_BYTES_MAX {
@@ -255,10 +268,17 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
         // Delete the file that failed verification, so that the next download doesn't resume it.
         fs::remove_file(path).await?;
     }
-    verified.map_err(|error| match error {
-        StoreError::BadExport { .. } => SnapshotError::Damaged,
-        error => error.into(),
-    })
+    verified.map_err(|error| SnapshotError::from(error).in_transfer())
+}
+
+/// Fetches and verifies the chunk that begins at `offset`. The chunk is never empty.
+pub(super) async fn fetch_chunk(source: &Peer, offer: &SnapshotOffer, offset: u64) -> Result<Bytes, SnapshotError> {
+    let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
+    let data = chunk.data.ok_or(SnapshotError::Gone)?;
+    if data.is_empty() || crc32c::crc32c(&data) != chunk.crc32c {
+        return Err(SnapshotError::Damaged);
+    }
+    Ok(data)
 }
 
 /// Replaces this node's state, on disk and in memory, by a received snapshot.
@@ -291,30 +311,11 @@ fn load_with_retries(store: &Store, mut topics: UnindexedTopics) -> Result<(Mach
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
-
     use super::super::exports::SnapshotExports;
     use super::*;
-    use crate::consensus::codec;
-    use crate::consensus::testing::endpoint;
+    use crate::consensus::testing::serve_snapshots;
     use crate::consensus::types::LogId;
-    use crate::rpc::{Channel, Connection, Target};
     use crate::storage::Change;
-
-    /// A node that serves its snapshots.
-    async fn source(exports: SnapshotExports) -> Peer {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("bound").to_string();
-        tokio::spawn(async move {
-            let (stream, _) = listener.accept().await.expect("a caller");
-            let mut connection = Connection::accept(&endpoint(1), stream, |_| None).await.expect("a peer");
-            while let Some(request) = connection.next_request().await {
-                let chunk = exports.read(&codec::decode(&request.payload).expect("a request")).await.expect("readable");
-                request.replier.respond(codec::encode(&chunk)).expect("within the size limit");
-            }
-        });
-        Peer::new(endpoint(1), Target::new(address, None, Channel::Snapshot))
-    }
 
     #[tokio::test]
     async fn a_snapshot_that_a_power_cut_damaged_is_fetched_again() {
@@ -328,7 +329,7 @@ mod tests {
         let replica = Replica::new(Machine::new(), checkpoint_meta, store);
         let offer = exports.offer(&replica, applied).await.expect("exported");
         assert!(offer.bytes > 5 * CHUNK_BYTES as u64);
-        let source = source(exports).await;
+        let source = serve_snapshots(exports, |_, _| {}).await;
 
         let whole = dir.path().join("snapshot");
         fetch(&source, &offer, &whole).await.expect("fetched");

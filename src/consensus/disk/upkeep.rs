@@ -109,6 +109,11 @@ impl MaintenanceLoop {
             }
         }
 
+        // An interrupted stream can't resume after a restart, and keeps the store open.
+        if let Ok(mut receiver) = self.consensus.inner.snapshot_install_lock.try_lock() {
+            receiver.discard().await;
+        }
+
         replica.store().pacer().set_urgent(true);
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
@@ -185,7 +190,8 @@ impl MaintenanceLoop {
             }
             MaintenanceStep::PurgeLog { upto } => self.purge(upto).await?,
             MaintenanceStep::RemoveSnapshotDownloads => {
-                if let Ok(_no_transfer) = snapshot_install_lock.try_lock() {
+                if let Ok(mut receiver) = snapshot_install_lock.try_lock() {
+                    receiver.discard().await;
                     // A failure to delete leftover downloads is ignored here. The next snapshot transfer deletes them
                     // too, and reports any error.
                     let _ = snapshot::remove_downloads(incoming_dir, None).await;

@@ -19,7 +19,7 @@ use super::wire::{
     TransferLeader,
 };
 use crate::consensus::Consensus;
-use crate::consensus::disk::snapshot::{self, SnapshotError};
+use crate::consensus::disk::snapshot::SnapshotError;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::runtime::RaftInstant;
 use crate::consensus::types::{Raft, TypeConfig, Vote};
@@ -112,7 +112,7 @@ impl Consensus {
         let InstallSnapshot { vote, offer, source, .. } = request;
         // Only one installation may run at a time. The leader may time out and ask again while the first one is still
         // running.
-        let _guard = self.inner.snapshot_install_lock.lock().await;
+        let mut receiver = self.inner.snapshot_install_lock.lock().await;
 
         let replica = &self.inner.replica;
         let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
@@ -125,9 +125,7 @@ impl Consensus {
 
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
             let has_refused = self.refused_snapshot().is_some();
-            let dir = &self.inner.incoming_dir;
-            let space = replica.disk_space();
-            let received = Box::pin(snapshot::receive(&source, &offer, dir, || Ok(replica.store()), space)).await;
+            let received = Box::pin(receiver.receive(&source, &offer, &self.inner.incoming_dir, replica)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
                 // After this node has rejected a snapshot for lack of space, the leader probes for space by offering
                 // one that doesn't exist. Those failures are expected, and aren't logged.

@@ -1,6 +1,7 @@
 //! The contents of a store as of one commit: the rows in sled, and the locations of the rows in segments.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -59,23 +60,34 @@ impl Contents {
         directory: &Arc<Directory>,
         rows: impl Iterator<Item = Result<Row, StoreError>>,
     ) -> Result<(), StoreError> {
-        let mut rows = rows.fuse().peekable();
-        while rows.peek().is_some() {
-            let mut builder = UpdateBuilder::new(&self.segments, directory);
-            while !builder.has_full_segment()
-                && let Some(row) = rows.next()
-            {
-                let (key, value) = row?;
-                match Key::parse(&key) {
-                    Some(key) => builder.put(key, &value)?,
-                    None => drop(Arc::make_mut(&mut self.in_sled).insert(key, value.into())),
-                }
-            }
-
-            let update = builder.finish()?;
-            self.segments.apply(update);
-        }
+        let mut rows = rows.fuse();
+        while self.add_segment(directory, &mut rows)? {}
         Ok(())
+    }
+
+    /// Adds rows until a segment is full, or the rows end. Returns whether there were any.
+    pub(super) fn add_segment(
+        &mut self,
+        directory: &Arc<Directory>,
+        rows: &mut impl Iterator<Item = Result<Row, StoreError>>,
+    ) -> Result<bool, StoreError> {
+        let Some(first) = rows.next() else { return Ok(false) };
+
+        let mut builder = UpdateBuilder::new(&self.segments, directory);
+        for row in iter::once(first).chain(rows) {
+            let (key, value) = row?;
+            match Key::parse(&key) {
+                Some(key) => builder.put(key, &value)?,
+                None => drop(Arc::make_mut(&mut self.in_sled).insert(key, value.into())),
+            }
+            if builder.has_full_segment() {
+                break;
+            }
+        }
+
+        let update = builder.finish()?;
+        self.segments.apply(update);
+        Ok(true)
     }
 }
 

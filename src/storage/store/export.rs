@@ -11,7 +11,7 @@
 //! identifies the whole file.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, Read, Seek};
+use std::io::{self, BufReader, Read};
 use std::iter;
 use std::path::{Path, PathBuf};
 
@@ -150,9 +150,12 @@ pub fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, Sto
 }
 
 /// Reads an export, and verifies each block before returning its rows.
-pub(super) struct Reader<'a> {
+pub(super) struct Reader<'a, R = BufReader<File>> {
+    /// The path that errors name.
     file: &'a Path,
-    input: BufReader<File>,
+    input: R,
+    /// How many bytes were read from `input`.
+    offset: u64,
     hash: Context,
     rows: u64,
     /// The key of the previous row. Keys must be strictly increasing, which rules out duplicates.
@@ -165,16 +168,7 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn open(file: &'a Path) -> Result<Self, StoreError> {
         let input = BufReader::new(File::open(file).map_err(StoreError::io("cannot open", file))?);
-        let mut reader =
-            Self { file, input, hash: Context::new(&SHA256), rows: 0, last_key: None, hole_punching: None };
-
-        if reader.read_array::<8>()? != *MAGIC {
-            return Err(reader.bad_export("its file format is not recognized"));
-        }
-        match u32::from_le_bytes(reader.read_array()?) {
-            VERSION => Ok(reader),
-            found => Err(StoreError::Version { path: file.to_owned(), found, known: VERSION }),
-        }
+        Self::new(file, input)
     }
 
     /// Makes the reader free the disk space of what it has read by punching holes, if the file system supports that.
@@ -192,6 +186,21 @@ impl<'a> Reader<'a> {
         let can_free = platform::punch_hole(&file, &(bytes..bytes + 1)).is_ok();
         Ok(if can_free { bytes.min(HOLE_PUNCH_STEP_BYTES + BLOCK_BYTES as u64) } else { bytes })
     }
+}
+
+impl<'a, R: Read> Reader<'a, R> {
+    pub(super) fn new(file: &'a Path, input: R) -> Result<Self, StoreError> {
+        let mut reader =
+            Self { file, input, offset: 0, hash: Context::new(&SHA256), rows: 0, last_key: None, hole_punching: None };
+
+        if reader.read_array::<8>()? != *MAGIC {
+            return Err(reader.bad_export("its file format is not recognized"));
+        }
+        match u32::from_le_bytes(reader.read_array()?) {
+            VERSION => Ok(reader),
+            found => Err(StoreError::Version { path: file.to_owned(), found, known: VERSION }),
+        }
+    }
 
     pub(super) fn rows(mut self) -> impl Iterator<Item = Result<Row, StoreError>> {
         let blocks = iter::from_fn(move || self.next_block().transpose()).map(|block| match block {
@@ -203,11 +212,10 @@ impl<'a> Reader<'a> {
 
     fn free_what_was_read(&mut self) {
         if let Some((file, freed)) = &mut self.hole_punching
-            && let Ok(read) = self.input.stream_position()
-            && read - *freed >= HOLE_PUNCH_STEP_BYTES
+            && self.offset - *freed >= HOLE_PUNCH_STEP_BYTES
         {
-            let _ = platform::punch_hole(file, &(*freed..read));
-            *freed = read;
+            let _ = platform::punch_hole(file, &(*freed..self.offset));
+            *freed = self.offset;
         }
     }
 
@@ -225,6 +233,7 @@ impl<'a> Reader<'a> {
         let mut block = Vec::new();
         let taken = self.input.by_ref().take(u64::from(header.length)).read_to_end(&mut block);
         taken.map_err(StoreError::io("cannot read", self.file))?;
+        self.offset += block.len() as u64;
         self.hash.update(&block);
         if block.len() != length || header.crc(&block) != crc {
             return Err(self.bad_export("a block doesn't match its checksum"));
@@ -273,6 +282,7 @@ impl<'a> Reader<'a> {
             io::ErrorKind::UnexpectedEof => self.bad_export("it is incomplete"),
             _ => StoreError::io("cannot read", self.file)(error),
         })?;
+        self.offset += LEN as u64;
         self.hash.update(&bytes);
         Ok(bytes)
     }

@@ -7,7 +7,7 @@ use super::contents::ReadRow;
 use super::{Row, Store, StoreError, layout};
 
 /// How many bytes of rows the iterator reads ahead.
-const CHUNK_BYTES: usize = 1024 * 1024;
+pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// An iterator over the key-value pairs of a range. It verifies their checksums, reads chunks of bounded size, and
 /// holds no lock in between, so a slow consumer blocks no commit.

@@ -69,7 +69,7 @@ use crate::state::rows::PackedKey;
 pub use self::error::StoreError;
 pub use self::export::{Export, exported_rows, verify_export};
 pub(crate) use self::frozen::{FrozenRows, VirtualExport};
-pub(crate) use self::import::{Import, disk_bytes_for_import};
+pub(crate) use self::import::{Import, Staging, disk_bytes_for_import};
 pub use self::iter::Rows;
 pub use self::layout::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use self::opening::SalvagedStore;

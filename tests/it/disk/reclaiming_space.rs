@@ -237,6 +237,49 @@ async fn a_snapshot_is_exported_only_for_a_node_with_room_and_a_moment_without_i
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
+async fn a_snapshot_is_streamed_again_after_the_disk_has_filled_up() {
+    let disk = Ext4::new(2 * DISK_BYTES);
+    let mut cluster = Cluster::with(1, &[&KEEP_ALL[..], &["--checkpoint-bytes", "256KiB"]].concat()).await;
+    let client = cluster.client.clone();
+    let url = cluster.url(0).to_owned();
+    let messages = client.publish_all(&url, "orders", 0..3).await;
+    // The snapshot must not fit into the ballast, which the node releases when its disk is full.
+    for _ in 0..300 {
+        client.publish(&url, "exports", json!("x".repeat(60_000))).await;
+    }
+    save_backup(&cluster, 0).await;
+    cluster.nodes[0].wait_for_log("purging the log").await;
+
+    // A lack of room holds the snapshot back until the node has started.
+    disk.take_all_but(8 * MIB);
+    let filler = disk.path().join("lost+found/filler");
+    fs::rename(disk.path().join("filler"), &filler).expect("moved");
+    cluster.prepare_on(Some(&disk));
+    let fsync = FsyncFaults::new(&cluster.path(""));
+    cluster.nodes[1].set_fsync_faults(fsync.clone());
+    cluster.nodes[1].spawn();
+    cluster.nodes[1].wait_for_log("can't fetch the snapshot").await;
+
+    let files_in = |dir: &str| fs::read_dir(disk.path().join(dir)).expect("a directory").count();
+    cluster.nodes[1].suspend().await;
+    fsync.hang();
+    fs::remove_file(filler).expect("removed");
+    File::open(disk.path()).and_then(|dir| dir.sync_all()).expect("the space is free");
+    cluster.nodes[1].signal(Signal::CONT);
+    wait_until("the snapshot is streamed", async || (files_in("state/segments") > 0).then_some(())).await;
+    assert_eq!(files_in("incoming"), 0);
+
+    disk.fill();
+    fsync.restore();
+    wait_until("the stream is given up", async || (files_in("state/segments") == 0).then_some(())).await;
+
+    disk.free();
+    cluster.nodes[1].wait_until_serving().await;
+    cluster.wait_until_replicated("orders", &messages).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, for a loop device"]
 async fn a_damaged_store_gives_way_to_the_snapshot_that_replaces_it() {
     let disk = Ext4::new(DISK_BYTES);
     let mut cluster = Cluster::with(1, &[&KEEP_ALL[..], &["--checkpoint-bytes", "256KiB"]].concat()).await;
