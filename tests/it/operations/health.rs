@@ -232,8 +232,7 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
 #[tokio::test]
 async fn a_node_at_its_connection_limit_says_so() {
     let cluster = Cluster::with(1, &["--max-connections", "40"]).await;
-    let open =
-        async || cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=a", cluster.url(0))).send().await;
+    let open = async || cluster.client.request(Method::GET, &format!("{}/sse?topic=a", cluster.url(0))).send().await;
     let mut streams = Vec::new();
     for _ in 0..30 {
         streams.push(open().await.expect("a response"));
@@ -251,7 +250,7 @@ async fn health_warns_before_the_loss_of_a_node_would_leave_streams_without_room
     let mut streams = Vec::new();
     for node in [vec![0; 20], vec![1; 15]].concat() {
         let url = format!("{}/sse?topic=a", cluster.url(node));
-        let open = async || cluster.client.request(reqwest::Method::GET, &url).send().await.ok();
+        let open = async || cluster.client.request(Method::GET, &url).send().await.ok();
         // The response that says to retry has a length.
         streams
             .push(wait_until("a stream", async || open().await.filter(|open| open.content_length().is_none())).await);
@@ -294,7 +293,7 @@ async fn a_removed_node_is_reported_when_it_comes_back() {
 async fn every_node_records_cluster_wide_traffic_history() {
     let cluster = Cluster::of(3).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
-    let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=orders", cluster.url(1)));
+    let request = cluster.client.request(Method::GET, &format!("{}/sse?topic=orders", cluster.url(1)));
     let mut stream = request.try_clone().expect("no body").send().await.expect("a stream");
     wait_until("a node without clients knows of the publishes and the stream", async || {
         cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
