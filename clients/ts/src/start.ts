@@ -59,7 +59,7 @@ export interface Start {
    * affect it.
    */
   readonly estimate: number
-  /** How long before the call the next request begins, as long as `time` is unknown. */
+  /** How much history from before the call the next request asks for, as long as `time` is unknown. */
   marginMs: number
   /** How many connections have been opened for this start. */
   connections: number

@@ -204,7 +204,8 @@ export function openStream(
       event({type, data, id}) {
         if (signal.aborted || isAbandoned) return
 
-        // The stream that is being replaced may have delivered the lost messages. It continues while this one asks again.
+        // The stream that is being replaced may have delivered the lost messages. It stays open while this one
+        // reconnects with `gaps=detailed` to find out.
         if (type === 'repl.gap' && stream.replaces.length > 0 && !wantsDetailedGaps) {
           context.states.expectsGaps = true
           isAbandoned = true

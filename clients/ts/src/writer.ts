@@ -185,7 +185,7 @@ export function createWriter(
       await flush().catch(() => {})
 
       try {
-        // A message may be stored although its retry was rejected. Only sending it again reveals the next position.
+        // A message may be stored although its retry was rejected. Only resending it reveals the next writer seq.
         while (backlog.length > 0) await send(options)
       } catch (error) {
         if (!(error instanceof RefusedError)) throw error

@@ -99,7 +99,7 @@ class Renewal:
             self._tokens_left -= 1
             if is_current:
                 self._tokens_left = min(self._tokens_left, 1)
-            # Invalid tokens have their own limit, so that permission errors never keep an expired token in use.
+            # Renewals of invalid tokens are limited separately, so that 403s never keep an expired token in use.
             kind = name = failure.code
             was_useless = self._tokens_left <= 0
         else:
