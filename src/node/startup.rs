@@ -27,7 +27,7 @@ use super::overload::Overload;
 use super::pacing::WORK_UNITS_PER_SECOND;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
-use super::write::forward::Forwarder;
+use super::write::forward::{Forwarder, preconnect_to_leaders};
 use super::{Balancer, DiskCapacity, Formats, HealthHistory, Inner, Node, NodeSettings, PresenceExpiry, Writer};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
@@ -321,6 +321,7 @@ impl Startup {
         let Self { settings, dir, tasks } = self;
         let (forwarder, forwarding) = Forwarder::new(consensus.clone());
         tasks.spawn("forwarder", forwarding);
+        tasks.spawn("preconnect", preconnect_to_leaders(consensus.clone()));
 
         let settings = Arc::new(settings);
         let streams = Arc::default();

@@ -60,9 +60,6 @@ async fn measure(options: &Options, running: &RunningSystem) -> Result<Measureme
     let follower = Requests::to(addresses.remove(0))?;
     let term = cluster.term().await?;
 
-    // The first forwarded publish may have to open a connection to the leader.
-    follower.send(&publish()).await?;
-
     let wait = async || {
         sleep_seconds(options.seconds).await;
         Ok(())

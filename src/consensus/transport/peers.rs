@@ -14,6 +14,9 @@ use crate::rpc::{CallError, Channel, Endpoint, Peer, Target, Unanswered};
 /// more than a cluster needs.
 const CONNECTIONS_MAX: usize = 256;
 
+/// Long enough for the handshakes of TCP, TLS and the peer protocol between any two regions.
+const PRECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Identifies a cached connection by its address, the node that is expected there, and its traffic class.
 type ConnectionKey = (String, Option<NodeId>, Channel);
 
@@ -63,6 +66,11 @@ impl Peers {
             .entry((address.to_owned(), node, channel))
             .or_insert_with(|| Peer::new(self.local.clone(), Target::new(address.to_owned(), node, channel)));
         peer.clone()
+    }
+
+    /// Opens a shared connection before it is needed, by making one call on it.
+    pub(crate) async fn preconnect(&self, address: &str, node: NodeId, channel: Channel) -> Result<(), AskError> {
+        self.connect(address, Some(node), channel).ask(&Identify, PRECONNECT_TIMEOUT).await.map(drop)
     }
 
     /// Checks that a new connection to a node can be opened, by making one call on it. The shared connections are not

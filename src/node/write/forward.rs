@@ -18,6 +18,7 @@ use crate::consensus::types::Proposed;
 use crate::consensus::{Batcher, Consensus, ProposeError};
 use crate::domain::{NodeId, TraceContext};
 use crate::node::cluster::wire::Propose;
+use crate::node::ticker;
 use crate::rpc::{CallError, Channel, Peer};
 use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
@@ -29,6 +30,13 @@ const CALLS_IN_FLIGHT: usize = 4;
 /// How long to wait for a former leader to report the outcome of its pending proposals, which its successor commits
 /// first. If the former leader is dead, callers see an election take this much longer.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// A follower preconnects to the leader if the network adds at least this much to a forwarded write. Nearer nodes gain
+/// nothing from that, and a failure to connect proves to them that a write wasn't sent.
+const PRECONNECT_LATENCY_MIN: Duration = Duration::from_millis(20);
+
+/// How often a follower checks whether it should preconnect.
+const PRECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A command's deadline, and its trace context if the trace is sampled.
 type CommandContext = (Instant, Option<TraceContext>);
@@ -90,6 +98,26 @@ impl Forwarder {
             index,
             outcomes: outcomes.into_iter().map(|outcome| command.restore_forwarded_outcome(outcome)).collect(),
         })
+    }
+}
+
+/// Connects to each new leader of a cluster that spans regions, so that the first writes don't wait for the round trips
+/// of a handshake. Never completes.
+pub(in crate::node) async fn preconnect_to_leaders(consensus: Consensus) {
+    let mut ticks = ticker(PRECONNECT_INTERVAL);
+    let mut connected_in_term = None;
+    loop {
+        ticks.tick().await;
+        let term = consensus.leadership().term;
+        let Some((leader, member)) = consensus.leader() else { continue };
+        let is_distant = leader != consensus.node() && consensus.confirmation_latency() >= PRECONNECT_LATENCY_MIN;
+        if !is_distant || connected_in_term == Some(term) {
+            continue;
+        }
+
+        if consensus.peers().preconnect(&member.peer, leader, Channel::Forward).await.is_ok() {
+            connected_in_term = Some(term);
+        }
     }
 }
 

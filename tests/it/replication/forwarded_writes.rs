@@ -1,4 +1,6 @@
-//! A write that a follower forwards twice takes effect once, however late its first copy arrives.
+//! Writes that a follower forwards to the leader. One that is sent twice takes effect once, however late its first copy arrives.
+
+use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::json;
@@ -122,4 +124,17 @@ async fn a_write_that_another_client_has_undone_is_not_retried() {
         response.await.unwrap().expect(504);
         assert!(!scenario.is_in_effect(write).await, "{write:?}");
     }
+}
+
+#[tokio::test]
+async fn a_follower_connects_to_a_distant_leader_before_its_first_write() {
+    let mut cluster = Cluster::without_nodes(&["--log-level", "info,repl::rpc::client=debug"]);
+    cluster.prepare_next();
+    cluster.nodes[LEADER].set_distance(Duration::from_millis(30)).await;
+    cluster.nodes[LEADER].start().await;
+    cluster.join().await;
+
+    let is_forwarding_connection = |line: &str| line.contains("connected") && line.contains("Forward");
+    let is_connected = async || cluster.nodes[FOLLOWER].log().lines().any(is_forwarding_connection).then_some(());
+    wait_until("the follower connects", is_connected).await;
 }
