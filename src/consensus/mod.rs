@@ -311,6 +311,7 @@ impl Consensus {
 
         let stop = tasks.stop.clone();
         tasks.spawn_graceful("disk watcher", consensus.clone().watch_disk(stop.clone()));
+        tasks.spawn_graceful("snapshot streams", consensus.clone().clean_up_snapshot_streams(stop.clone()));
         let maintenance = MaintenanceLoop::new(consensus.clone(), checkpoint, erasure.within);
         tasks.spawn_graceful("checkpoints", async move {
             let ended = maintenance.run(stop.clone()).await;

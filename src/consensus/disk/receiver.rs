@@ -2,8 +2,8 @@
 //!
 //! If the disk has room for the worst case, a snapshot is *streamed*: its rows go straight into new segments, so they
 //! are written only once. No manifest lists those segments until the whole snapshot is verified. A failure deletes them,
-//! and after a crash they are orphans, which the next start deletes. An interrupted stream resumes for as long as this
-//! process runs.
+//! and after a crash they are orphans, which the next start deletes. An interrupted stream can resume until it
+//! [expires](INTERRUPTED_STREAM_TTL) or the node stops.
 //!
 //! With less room, the snapshot is [downloaded to a file](snapshot::receive) first. That writes it twice, but shows
 //! whether its rows fit before they fill the disk.
@@ -11,14 +11,18 @@
 use std::io::{self, Read};
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::fs;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::disk_space::space_needed_for_streaming;
 use super::replica::Replica;
 use super::snapshot::{self, ReceivedSnapshot, SnapshotError};
+use crate::consensus::Consensus;
 use crate::consensus::transport::wire::SnapshotOffer;
 use crate::rpc::Peer;
 use crate::storage::Store;
@@ -27,10 +31,28 @@ use crate::task;
 /// How many chunks are fetched ahead while the disk syncs.
 const QUEUED_CHUNKS_MAX: usize = 16;
 
+/// How long a stream is kept after its last chunk. The leader may pause for minutes before it offers a snapshot again.
+const INTERRUPTED_STREAM_TTL: Duration = Duration::from_secs(10 * 60);
+
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Consensus {
+    /// Discards an interrupted stream when it expires, or when `stop` is cancelled. A shutdown must wait for this task,
+    /// because a stream keeps the store locked.
+    pub(in crate::consensus) async fn clean_up_snapshot_streams(self, stop: CancellationToken) {
+        let receiver = &self.inner.snapshot_install_lock;
+        while stop.run_until_cancelled(sleep(EXPIRY_CHECK_INTERVAL)).await.is_some() {
+            receiver.lock().await.discard_if_expired(Instant::now()).await;
+        }
+        receiver.lock().await.stop().await;
+    }
+}
+
 /// Receives one snapshot at a time, and keeps an interrupted one for the next attempt.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct SnapshotReceiver {
     stream: Option<SnapshotStream>,
+    is_stopping: bool,
 }
 
 impl SnapshotReceiver {
@@ -44,7 +66,7 @@ impl SnapshotReceiver {
         replica: &Replica,
     ) -> Result<ReceivedSnapshot, SnapshotError> {
         let stream = match &mut self.stream {
-            Some(stream) if stream.digest == offer.digest && stream.offset > 0 => stream,
+            Some(stream) if stream.digest == offer.digest => stream,
             Some(_) | None => {
                 self.discard().await;
                 let download = snapshot::prepare_download_path(offer, dir).await?;
@@ -56,7 +78,13 @@ impl SnapshotReceiver {
             }
         };
 
-        stream.fetch(source, offer).await?;
+        if let Err(error) = stream.fetch(source, offer).await {
+            if stream.offset == 0 || self.is_stopping {
+                self.discard().await;
+            }
+            return Err(error);
+        }
+
         let staged = stream.finish().await;
         self.stream = None;
 
@@ -73,6 +101,18 @@ impl SnapshotReceiver {
             task::spawn_blocking(move || drop(staged)).await.expect("removing never panics");
         }
     }
+
+    async fn discard_if_expired(&mut self, now: Instant) {
+        if self.stream.as_ref().is_some_and(|stream| now >= stream.last_chunk_at + INTERRUPTED_STREAM_TTL) {
+            self.discard().await;
+        }
+    }
+
+    /// Discards an interrupted stream, and keeps none from now on: a request of the leader may still be queued.
+    async fn stop(&mut self) {
+        self.is_stopping = true;
+        self.discard().await;
+    }
 }
 
 /// A snapshot whose chunks a thread stages as they arrive. If this is dropped, the thread deletes its files and ends.
@@ -81,6 +121,7 @@ struct SnapshotStream {
     digest: [u8; 32],
     /// How many bytes were passed to the thread.
     offset: u64,
+    last_chunk_at: Instant,
     /// The thread's input, or `None` once it has been closed.
     chunks: Option<mpsc::Sender<Bytes>>,
     staged: oneshot::Receiver<Result<ReceivedSnapshot, SnapshotError>>,
@@ -91,13 +132,13 @@ impl SnapshotStream {
         let (chunks, queue) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let (staged_sender, staged) = oneshot::channel();
 
-        // The thread may wait for hours until a transfer resumes. In Tokio's pool, it would block the runtime's shutdown.
+        // The thread may wait for minutes until a transfer resumes. In Tokio's pool, it would block the runtime's shutdown.
         thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             let staged = ReceivedSnapshot::stream(&store, ChunkReader { queue, chunk: Bytes::new() });
             drop(store);
             drop(staged_sender.send(staged));
         })?;
-        Ok(Self { digest: offer.digest, offset: 0, chunks: Some(chunks), staged })
+        Ok(Self { digest: offer.digest, offset: 0, last_chunk_at: Instant::now(), chunks: Some(chunks), staged })
     }
 
     /// Passes the remaining chunks to the thread. It stops early if the thread has failed, which [`Self::finish`] reports.
@@ -108,6 +149,7 @@ impl SnapshotStream {
         {
             let chunk = snapshot::fetch_chunk(source, offer, self.offset).await?;
             self.offset += chunk.len() as u64;
+            self.last_chunk_at = Instant::now();
             slot.send(chunk);
         }
         Ok(())
@@ -222,6 +264,33 @@ mod tests {
         fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
         assert_eq!(fixture.bytes_in("incoming"), 0);
         fixture.assert_installs(|offset, _| assert!(offset > 0)).await;
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_kept_only_if_it_has_begun_and_until_it_expires() {
+        let mut fixture = Fixture::new().await;
+        fixture.receive(|_, chunk| chunk.data = None).await.expect_err("it is gone");
+        assert!(fixture.receiver.stream.is_none());
+
+        fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
+        fixture.receiver.discard_if_expired(Instant::now()).await;
+        assert!(fixture.receiver.stream.is_some());
+
+        fixture.receiver.discard_if_expired(Instant::now() + INTERRUPTED_STREAM_TTL).await;
+        assert!(fixture.receiver.stream.is_none());
+        assert_eq!(fixture.bytes_in("follower/segments"), 0);
+    }
+
+    #[tokio::test]
+    async fn a_stopped_receiver_leaves_the_store_unlocked_even_after_a_late_request() {
+        let mut fixture = Fixture::new().await;
+        fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
+        fixture.receiver.stop().await;
+        assert!(fixture.receiver.stream.is_none());
+
+        fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
+        drop(fixture.follower);
+        Store::open(&fixture.dir.path().join("follower")).expect("it is unlocked");
     }
 
     #[tokio::test]

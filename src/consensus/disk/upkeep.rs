@@ -109,11 +109,6 @@ impl MaintenanceLoop {
             }
         }
 
-        // An interrupted stream can't resume after a restart, and keeps the store open.
-        if let Ok(mut receiver) = self.consensus.inner.snapshot_install_lock.try_lock() {
-            receiver.discard().await;
-        }
-
         replica.store().pacer().set_urgent(true);
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
