@@ -233,11 +233,12 @@ impl MaintenanceLoop {
 
         if checkpoint::has_room(replica).await {
             raft.trigger().snapshot().await.map_err(|_| CompactionError::Stopped)?;
+
+            // A checkpoint that outlasts the wait counts too. Otherwise, the same entries would make another one due.
             let wait = raft.wait(Some(CHECKPOINT_WAIT));
-            if wait.metrics(|now| now.snapshot > stored, "a newer snapshot").await.is_ok() {
-                self.checkpointed_at = Instant::now();
-                self.logged_bytes = logged_bytes;
-            }
+            let _ = wait.metrics(|now| now.snapshot > stored, "a newer snapshot").await;
+            self.checkpointed_at = Instant::now();
+            self.logged_bytes = logged_bytes;
         }
         Ok(())
     }
@@ -298,4 +299,23 @@ fn instant_ago(time: Duration) -> Option<std::time::Instant> {
 fn sweep_pause(bytes: u64, store_bytes: u64, time: Duration) -> Duration {
     let usual = Duration::from_micros(bytes.saturating_mul(1_000_000) / SWEEP_BYTES_PER_SECOND);
     usual.min(time / u32::try_from(store_bytes / bytes.max(1)).unwrap_or(u32::MAX).max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::Timing;
+    use crate::consensus::testing::start_first_node;
+
+    #[tokio::test]
+    async fn a_slow_checkpoint_does_not_make_another_one_due() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let mut maintenance = MaintenanceLoop::new(consensus.clone(), CheckpointOptions::default(), Duration::MAX);
+        maintenance.logged_bytes = 0;
+
+        let _blocks_checkpoints = consensus.replica().lock_store().await;
+        maintenance.checkpoint().await.expect("consensus runs");
+        assert!(maintenance.logged_bytes > 0);
+    }
 }
