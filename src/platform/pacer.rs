@@ -67,6 +67,11 @@ impl Pacer {
         self.0.lock().is_urgent = is_urgent;
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.0.lock().is_urgent
+    }
+
     /// [`FileExt::read_exact_at`], in steps.
     pub(crate) fn read_exact_at(&self, file: &File, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buffer.is_empty() {

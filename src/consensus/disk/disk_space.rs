@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use super::checkpoint;
-use super::plan::FreeSpace;
+use super::plan::{FreeSpace, Headroom};
 use crate::consensus::Consensus;
 
 /// The duration of a write after which the disk counts as stalled. With default settings, publishes have timed out by
@@ -103,6 +103,11 @@ impl DiskSpace {
 impl Consensus {
     pub(crate) fn set_free_space(&self, free_space: FreeSpace) {
         self.inner.replica.disk_space().free_space.send_replace(free_space);
+
+        // The maintenance loop sets and clears urgency between its rounds, but it may be waiting for paced work now.
+        if free_space.headroom != Headroom::Plenty {
+            self.inner.replica.store().pacer().set_urgent(true);
+        }
     }
 
     /// The size of a snapshot that this node needs, and has no room for.

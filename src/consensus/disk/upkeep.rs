@@ -305,7 +305,20 @@ fn sweep_pause(bytes: u64, store_bytes: u64, time: Duration) -> Duration {
 mod tests {
     use super::*;
     use crate::consensus::Timing;
+    use crate::consensus::disk::plan::FreeSpace;
     use crate::consensus::testing::start_first_node;
+
+    #[tokio::test]
+    async fn low_space_ends_pacing_before_the_next_round() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let store = consensus.replica().store();
+
+        for (headroom, expected) in [(Headroom::Plenty, false), (Headroom::Low, true)] {
+            consensus.set_free_space(FreeSpace { headroom, ..FreeSpace::default() });
+            assert_eq!(store.pacer().is_urgent(), expected);
+        }
+    }
 
     #[tokio::test]
     async fn a_slow_checkpoint_does_not_make_another_one_due() {
