@@ -31,8 +31,9 @@ pub(crate) const STEP_BYTES_MAX: usize = 8 * 1024 * 1024;
 const QUEUING_ALLOWANCE: Duration = Duration::from_millis(5);
 
 /// A step may transfer this many bytes for each byte that the log has written during the previous step. That lets
-/// checkpoints and compaction keep up with a busy log.
-const STEP_BYTES_PER_LOGGED_BYTE: u64 = 3;
+/// checkpoints and compaction keep up with a busy log. A larger factor makes steps escalate on a disk that still has
+/// capacity, because the log writes more during a longer step.
+const STEP_BYTES_PER_LOGGED_BYTE: u64 = 2;
 
 /// Measurements expire after this time without a step. A volume may have used up its burst credits since.
 const MEASUREMENT_TTL: Duration = Duration::from_secs(1);
@@ -264,6 +265,12 @@ mod tests {
     fn steps_keep_up_with_a_busy_log() {
         let (_, rate) = simulate(60, 12, 28);
         assert!(rate >= 28, "{rate}");
+    }
+
+    #[test]
+    fn steps_stay_short_while_the_log_uses_a_quarter_of_the_disk() {
+        let (longest_ms, rate) = simulate(16, 1, 4);
+        assert!(longest_ms <= 25 && rate >= 8, "{longest_ms}, {rate}");
     }
 
     #[test]
