@@ -38,6 +38,9 @@ pub(crate) fn punch_hole(_file: &File, _bytes: &Range<u64>) -> Result<(), Errno>
 /// Does nothing. A scrub may therefore read from the page cache, and miss damage on the disk until a later run.
 pub(crate) fn evict_from_cache(_file: &File) {}
 
+/// Does nothing, which leaves reading ahead to the kernel.
+pub(crate) fn prefetch(_file: &File, _offset: u64, _bytes: u64) {}
+
 /// Limits the socket's whole send buffer, which also holds data that is sent but unacknowledged. The timeout is
 /// ignored: once the buffer is full, the node's own timer closes a stalled connection.
 pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, _timeout: Duration) -> io::Result<()> {

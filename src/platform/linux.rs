@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::net::{self, IpAddr};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
@@ -39,6 +40,11 @@ pub(crate) fn punch_hole(file: &File, bytes: &Range<u64>) -> Result<(), Errno> {
 /// Asks the kernel to drop a file from the page cache, so that the next reads come from the disk.
 pub(crate) fn evict_from_cache(file: &File) {
     let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Asks the kernel to begin reading a part of a file into the page cache. `bytes` must not be zero.
+pub(crate) fn prefetch(file: &File, offset: u64, bytes: u64) {
+    let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::WillNeed);
 }
 
 /// Bounds what the kernel queues for a connection, and how long it waits for an acknowledgement.

@@ -7,13 +7,15 @@
 //! - A write step ends with a sync. Its size follows the measured duration of the syncs, because a disk with a high
 //!   latency needs large steps to reach its throughput.
 //! - A read step has a fixed size, because the page cache hides how long the disk would take. The kernel
-//!   adds its read-ahead, which is usually 128 KiB.
+//!   adds its read-ahead, which is usually 128 KiB. If write steps show that the disk can take more at once, readers
+//!   [prefetch](Pacer::prefetch) more.
 //!
 //! Background work never starves: it doesn't wait for the log to be idle, its steps grow with what the log writes, and
 //! [urgent](Pacer::set_urgent) work isn't paced. Durability doesn't depend on pacing: callers sync their finished files.
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +28,9 @@ const STEP_BYTES_MIN: usize = 64 * 1024;
 /// The size of the largest step, which also applies to work that isn't paced. Without any syncs, the kernel would
 /// collect gigabytes, and then write them at once.
 pub(crate) const STEP_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The smallest useful prefetch. The kernel's own read-ahead usually has this much in flight.
+const PREFETCH_BYTES_MIN: u64 = 256 * 1024;
 
 /// A step is slow if it takes this much longer than the disk's latency explains.
 const QUEUING_ALLOWANCE: Duration = Duration::from_millis(5);
@@ -82,6 +87,16 @@ impl Pacer {
             buffer = rest;
         }
         Ok(())
+    }
+
+    /// Begins to read as much of `range` into the page cache as the disk can serve quickly, which may be nothing.
+    /// Returns the offset at which that part ends.
+    pub(crate) fn prefetch(&self, file: &File, range: &Range<u64>) -> u64 {
+        let bytes = self.0.lock().prefetch_bytes(range.end - range.start, Instant::now());
+        if bytes > 0 {
+            super::prefetch(file, range.start, bytes);
+        }
+        range.start + bytes
     }
 
     pub(crate) fn writer(&self, file: File) -> PacedWriter {
@@ -190,6 +205,13 @@ impl State {
         last.map_or(STEP_BYTES_MIN, |last| last.fitting_bytes.max(last.keep_up_bytes))
     }
 
+    /// How many of `wanted_bytes` to prefetch. The limit is half a write step, since both may be in the disk's queue.
+    fn prefetch_bytes(&self, wanted_bytes: u64, now: Instant) -> u64 {
+        let Some(last) = self.recent_measurement(Direction::Write, now) else { return 0 };
+        let bytes = wanted_bytes.min(last.fitting_bytes as u64 / 2);
+        if bytes >= PREFETCH_BYTES_MIN { bytes } else { 0 }
+    }
+
     /// Records a step, during which the log has written `logged_bytes`.
     fn record_step(&mut self, direction: Direction, started: Instant, took: Duration, logged_bytes: u64) {
         if !self.is_pacing() {
@@ -290,6 +312,19 @@ mod tests {
         state.record_step(Direction::Write, now, Duration::ZERO, 0);
         assert!(state.step_bytes(Direction::Write, now) > STEP_BYTES_MIN);
         assert_eq!(state.step_bytes(Direction::Write, now + MEASUREMENT_TTL), STEP_BYTES_MIN);
+    }
+
+    #[test]
+    fn only_a_disk_that_takes_large_steps_gets_prefetches() {
+        let mut state = State { is_log_active: true, ..State::default() };
+        let now = Instant::now();
+        state.record_step(Direction::Write, now, Duration::ZERO, MIB);
+        assert_eq!(state.prefetch_bytes(MIB, now), 0);
+
+        for _ in 0..30 {
+            state.record_step(Direction::Write, now, Duration::ZERO, 0);
+        }
+        assert_eq!([1, MIB, 16 * MIB].map(|wanted| state.prefetch_bytes(wanted, now)), [0, MIB, 4 * MIB]);
     }
 
     #[test]

@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,6 +49,10 @@ const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The largest gap between two rows that are read together. Reading such a gap is cheaper than another system call.
 const COALESCED_READ_GAP_BYTES_MAX: u32 = 2048;
+
+/// The largest gap between two rows that are prefetched together. Reading such a gap is cheaper than another request
+/// to a volume.
+const PREFETCH_GAP_BYTES_MAX: u32 = 32 * 1024;
 
 /// The location and checksum of a segment's table of contents.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -356,16 +361,40 @@ impl Segment {
     pub(super) fn read_many(&self, rows: &[(u16, Key)]) -> Vec<Result<Vec<u8>, StoreError>> {
         let file = File::open(self.file.path()).ok();
         let mut values = Vec::with_capacity(rows.len());
-        for run in rows.chunk_by(|(one, _), (next, _)| {
-            self.row_offset_and_len(*next).0 <= self.row_end_offset(*one) + COALESCED_READ_GAP_BYTES_MAX
-        }) {
-            match file.as_ref().and_then(|file| self.read_coalesced(file, run)) {
-                Some(intact) => values.extend(intact.into_iter().map(Ok)),
-                // Read the rows one by one, to find out which of them fail and why.
-                None => values.extend(run.iter().map(|(row, key)| self.read(*row, *key))),
+
+        for region in rows.chunk_by(|one, next| self.gap_bytes(one.0, next.0) <= PREFETCH_GAP_BYTES_MAX) {
+            let region_end = self.byte_range(region).end;
+            let mut prefetched_end = 0;
+
+            for run in region.chunk_by(|one, next| self.gap_bytes(one.0, next.0) <= COALESCED_READ_GAP_BYTES_MAX) {
+                let range = self.byte_range(run);
+                if let Some(file) = &file
+                    && range.end > prefetched_end
+                {
+                    let remaining = range.start.max(prefetched_end)..region_end;
+                    prefetched_end = self.file.directory.pacer.prefetch(file, &remaining);
+                }
+
+                match file.as_ref().and_then(|file| self.read_coalesced(file, run)) {
+                    Some(intact) => values.extend(intact.into_iter().map(Ok)),
+                    // Read the rows one by one, to find out which of them fail and why.
+                    None => values.extend(run.iter().map(|(row, key)| self.read(*row, *key))),
+                }
             }
         }
         values
+    }
+
+    /// The distance between the end of `row` and the start of `later_row`.
+    fn gap_bytes(&self, row: u16, later_row: u16) -> u32 {
+        self.row_offset_and_len(later_row).0.saturating_sub(self.row_end_offset(row))
+    }
+
+    /// The part of the file that spans `rows`, which must be in file order.
+    fn byte_range(&self, rows: &[(u16, Key)]) -> Range<u64> {
+        let start = rows.first().map_or(0, |(row, _)| self.row_offset_and_len(*row).0);
+        let end = rows.last().map_or(0, |(row, _)| self.row_end_offset(*row));
+        u64::from(start)..u64::from(end)
     }
 
     /// Reads nearby rows as one range. Returns `None` if the read fails, if a requested row is damaged, or if
