@@ -59,7 +59,7 @@ pub use self::codec::CodecError;
 pub(crate) use self::disk::backup_origin::BackupOrigin;
 pub use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};
-use self::disk::exports::SnapshotExports;
+use self::disk::exports::{SnapshotExports, Verification};
 use self::disk::log_storage::LogStorage;
 pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
@@ -459,7 +459,7 @@ impl Consensus {
         if replica.read_state(|state| state.applied) >= purged {
             self.checkpoint(purged).await;
         }
-        exports.offer(replica, purged).await
+        exports.offer_verified(replica, purged).await
     }
 
     /// Writes everything that is applied here to an unnamed file.
@@ -486,7 +486,7 @@ impl Consensus {
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
 
-        Ok(disk::exports::export(replica, Some(self.cluster())).await?.1)
+        Ok(disk::exports::export(replica, Some(self.cluster()), Verification::UpFront).await?.1)
     }
 
     /// Exports the intact data after [`Self::export`] has found damage, and lists what was left out.

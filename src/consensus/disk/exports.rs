@@ -26,6 +26,9 @@ const UNREAD_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default)]
 pub(in crate::consensus) struct SnapshotExports {
     exported: Arc<Mutex<Vec<ExportedSnapshot>>>,
+    /// The offer of the snapshot that was read last, unless it was read to its end. This outlives the export, so that a
+    /// transfer can resume from a new export of the same checkpoint.
+    partly_read: Arc<Mutex<Option<SnapshotOffer>>>,
     /// The index up to which the Raft log may have been purged. Snapshots that end before it are no longer offered.
     log_purged_upto: Arc<AtomicU64>,
     /// When a chunk of any snapshot was last read, or a follower last installed a snapshot.
@@ -57,6 +60,15 @@ enum DownloadProgress {
     /// Another node has begun to download the snapshot, and hasn't reached its last chunk.
     UnderWay,
     Finished,
+}
+
+/// When the rows of an export are first read and verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::consensus) enum Verification {
+    /// In a pass of its own, before the export is returned.
+    UpFront,
+    /// As the export is read, so damage in the store may end a transfer halfway.
+    WhileReading,
 }
 
 /// A guard that represents the transfer of a snapshot to a follower, from its export to its installation.
@@ -164,21 +176,51 @@ impl SnapshotExports {
         replica: &Replica,
         min_id: Option<LogId>,
     ) -> Result<SnapshotOffer, SnapshotError> {
+        self.offer_with(replica, min_id, Verification::WhileReading).await
+    }
+
+    /// Like [`Self::offer`], but only offers a snapshot whose rows were all found intact. This is for a node that may
+    /// delete its own damaged store to make room.
+    pub(in crate::consensus) async fn offer_verified(
+        &self,
+        replica: &Replica,
+        min_id: Option<LogId>,
+    ) -> Result<SnapshotOffer, SnapshotError> {
+        self.offer_with(replica, min_id, Verification::UpFront).await
+    }
+
+    async fn offer_with(
+        &self,
+        replica: &Replica,
+        min_id: Option<LogId>,
+        verification: Verification,
+    ) -> Result<SnapshotOffer, SnapshotError> {
         let _exporting = self.export_lock.lock().await;
 
         let suffices = |newest: &&mut ExportedSnapshot| {
-            self.is_contiguous_with_log(newest) && newest.offer.meta.last_log_id >= min_id
+            let lacks_verification = verification == Verification::UpFront && newest.content.digest().is_none();
+            !lacks_verification && self.is_contiguous_with_log(newest) && newest.offer.meta.last_log_id >= min_id
         };
         if let Some(newest) = self.lock().last_mut().filter(suffices) {
             newest.last_used = Instant::now();
             return Ok(newest.offer.clone());
         }
 
-        let (meta, content) = export(replica, None).await?;
+        // A transfer that resumes skips blocks. Hashing them only at the end would make its last chunk time out.
+        let checkpoint = SnapshotMeta::from(replica.last_checkpoint());
+        let resumable = self.partly_read.lock().expect(NOT_POISONED).clone().filter(|offer| offer.meta == checkpoint);
+        let verification = if resumable.is_some() { Verification::UpFront } else { verification };
+
+        let (meta, content) = export(replica, None, verification).await?;
         let last = meta.last_log_id.ok_or(SnapshotError::NoOffer)?;
         info!(entry = last.index, bytes = content.bytes(), "exported a snapshot");
 
-        let offer = SnapshotOffer { meta, bytes: content.bytes(), digest: content.digest };
+        let bytes = content.bytes();
+        let offer = match resumable {
+            // Should the rows differ all the same, the receiver finds the file's digest wrong, and starts over.
+            Some(offer) if offer.meta == meta && offer.bytes == bytes => offer,
+            Some(_) | None => SnapshotOffer { meta, bytes, digest: content.digest().unwrap_or_else(random_id) },
+        };
         let content = Arc::new(content);
         let created_at = Instant::now();
         self.lock().push(ExportedSnapshot {
@@ -215,6 +257,7 @@ impl SnapshotExports {
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
             let has_more = offset + (data.len() as u64) < exported.offer.bytes;
             exported.download = if has_more { DownloadProgress::UnderWay } else { DownloadProgress::Finished };
+            *self.partly_read.lock().expect(NOT_POISONED) = if has_more { Some(exported.offer.clone()) } else { None };
         }
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }
@@ -231,11 +274,19 @@ impl SnapshotExports {
 
 const NOT_POISONED: &str = "nothing panics under these locks";
 
+/// Identifies a snapshot whose digest isn't known yet.
+fn random_id() -> [u8; 32] {
+    let mut id = [0; 32];
+    getrandom::fill(&mut id).expect("the operating system has random bytes");
+    id
+}
+
 /// Exports the last checkpoint. The export doesn't block later checkpoints.
 /// `cluster` is the cluster id to record in a backup, or `None` for a snapshot.
 pub(in crate::consensus) async fn export(
     replica: &Replica,
     cluster: Option<Uuid>,
+    verification: Verification,
 ) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
     let attempt = || async {
         if let Some(damage) = replica.damage() {
@@ -243,7 +294,11 @@ pub(in crate::consensus) async fn export(
         }
 
         let (meta, rows) = freeze_checkpoint_rows(replica, cluster).await?;
-        Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
+        let export = move || match verification {
+            Verification::UpFront => rows.export(),
+            Verification::WhileReading => rows.export_lazily(),
+        };
+        Ok((meta, task::spawn_blocking(export).await.expect("an export never panics")?))
     };
     retry_after_repair(replica, attempt).await
 }

@@ -204,6 +204,7 @@ mod tests {
 
     struct Fixture {
         leader: Replica,
+        exports: SnapshotExports,
         follower: Replica,
         receiver: SnapshotReceiver,
         dir: TempDir,
@@ -216,7 +217,8 @@ mod tests {
                 let store = Store::open(&dir.path().join(name)).expect("an empty store");
                 Replica::new(Machine::new(), StoreMetadata::default(), store)
             });
-            let fixture = Self { leader, follower, receiver: SnapshotReceiver::default(), dir };
+            let exports = SnapshotExports::default();
+            let fixture = Self { leader, exports, follower, receiver: SnapshotReceiver::default(), dir };
             fixture.publish(1).await;
             fixture
         }
@@ -237,9 +239,9 @@ mod tests {
         }
 
         async fn receive(&mut self, fault: Fault) -> Result<ReceivedSnapshot, SnapshotError> {
-            let exports = SnapshotExports::default();
-            let offer = exports.offer(&self.leader, None).await.expect("exported");
-            let source = serve_snapshots(exports, fault).await;
+            let applied = self.leader.last_checkpoint().applied;
+            let offer = self.exports.offer(&self.leader, applied).await.expect("exported");
+            let source = serve_snapshots(self.exports.clone(), fault).await;
             Box::pin(self.receiver.receive(&source, &offer, &self.dir.path().join("incoming"), &self.follower)).await
         }
 
@@ -264,6 +266,30 @@ mod tests {
         fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
         assert_eq!(fixture.bytes_in("incoming"), 0);
         fixture.assert_installs(|offset, _| assert!(offset > 0)).await;
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_resumes_from_a_new_export_of_the_same_checkpoint() {
+        let mut fixture = Fixture::new().await;
+        fixture.receive(ONLY_FIRST_CHUNK).await.expect_err("it is interrupted");
+        fixture.exports.remove_unread_or_oversized(0);
+        assert!(fixture.exports.current().is_none());
+        fixture.assert_installs(|offset, _| assert!(offset > 0)).await;
+    }
+
+    #[tokio::test]
+    async fn only_a_verified_offer_reads_the_messages_first() {
+        let fixture = Fixture::new().await;
+        for file in std::fs::read_dir(fixture.dir.path().join("leader/segments")).expect("a directory") {
+            let file = file.expect("a file");
+            let holds_messages = file.metadata().expect("a file").len() > 50_000;
+            if holds_messages {
+                std::fs::remove_file(file.path()).expect("removed");
+            }
+        }
+
+        fixture.exports.offer(&fixture.leader, None).await.expect("no message is read");
+        fixture.exports.offer_verified(&fixture.leader, None).await.expect_err("the messages are lost");
     }
 
     #[tokio::test]

@@ -91,6 +91,14 @@ impl Node {
         });
     }
 
+    /// Both kinds of export trim the evicted messages and keys alike.
+    fn assert_exports_agree(&self) {
+        let freeze = || self.replica.store().freeze().expect("frozen");
+        let [eager, lazy] = [freeze().export(), freeze().export_lazily()]
+            .map(|export| export.expect("exported").read(0, usize::MAX).expect("readable"));
+        assert!(eager == lazy);
+    }
+
     fn reclaim(&self) {
         let store = self.replica.store();
         assert!((0..100).any(|_| !store.reclaim(PLENTY, 0).expect("reclaimed")), "reclaiming ends");
@@ -174,10 +182,10 @@ async fn what_happens_to_the_store_of_many_topics_changes_nothing_that_they_hold
         leader.catch_up(&model).await;
         checkpoint::take(&leader.replica).await.expect("a checkpoint");
         match round % 4 {
+            0 => leader.assert_exports_agree(),
             1 => leader.reclaim(),
             2 => follower.install_snapshot_of(&mut leader).await,
-            3 => leader.sweep(),
-            _ => {}
+            _ => leader.sweep(),
         }
         drop(leader);
         leader = Node::start(dirs[0].path());

@@ -271,7 +271,8 @@ pub enum Expelled {
 pub(crate) struct SnapshotOffer {
     pub(crate) meta: SnapshotMeta,
     pub(crate) bytes: u64,
-    /// SHA-256 of the file, which also identifies it.
+    /// Identifies the file: its SHA-256, or random bytes if it was first offered before it was read. Receivers of all
+    /// releases treat this as opaque, and verify the SHA-256 at the end of the file.
     pub(crate) digest: [u8; 32],
 }
 

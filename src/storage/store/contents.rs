@@ -118,6 +118,11 @@ impl Chunk {
         chunk
     }
 
+    /// Removes the rows that are in segments and match `predicate` from the chunk, and returns them unread.
+    pub(super) fn extract_unread(&mut self, predicate: impl Fn(&RowRef) -> bool) -> Vec<RowRef> {
+        self.in_segments.extract_if(.., |row| predicate(row)).collect()
+    }
+
     /// Reads the chunk's rows, and returns them in iteration order.
     pub(super) fn read(self) -> Vec<ReadRow> {
         let in_segments = bulk::read_batch(&self.in_segments).into_iter().map(|(key, value)| (key.to_vec(), value));

@@ -10,6 +10,7 @@
 //! Numbers are little-endian. With the block checksums a reader can use each block as it arrives. The digest covers and
 //! identifies the whole file.
 
+use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read};
 use std::iter;
@@ -30,10 +31,10 @@ const VERSION: u32 = 1;
 pub(super) const HEADER: [u8; 12] = *b"REPLROWS\x01\0\0\0";
 
 /// A block is closed when it reaches this length.
-const BLOCK_BYTES: usize = 256 * 1024;
+pub(super) const BLOCK_BYTES: usize = 256 * 1024;
 
 /// The size of the two length fields that precede a row's key and value.
-const ROW_HEADER_BYTES: usize = 8;
+pub(super) const ROW_HEADER_BYTES: usize = 8;
 
 /// The length of a nearly full block plus the largest row. A block that claims to be longer is damaged, and is not read
 /// into memory.
@@ -60,7 +61,7 @@ pub(super) struct Block {
 
 impl Block {
     /// The size of a block's header, which holds the length, the number of rows, and the checksum.
-    const HEADER_BYTES: usize = 12;
+    pub(super) const HEADER_BYTES: usize = 12;
 
     pub(super) fn new() -> Self {
         Self { bytes: vec![0; Self::HEADER_BYTES], rows: 0 }
@@ -102,21 +103,38 @@ impl Block {
 }
 
 /// Computes an export's trailer (the row count and the digest) from its blocks.
+#[derive(Clone)]
 pub(super) struct Trailer {
     hash: Context,
+    blocks: usize,
     rows: u64,
 }
 
+impl fmt::Debug for Trailer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Trailer").field("blocks", &self.blocks).finish_non_exhaustive()
+    }
+}
+
 impl Trailer {
+    /// The size of an encoded trailer: an empty block, the row count, and the digest.
+    pub(super) const BYTES: usize = Block::HEADER_BYTES + size_of::<u64>() + 32;
+
     pub(super) fn new() -> Self {
         let mut hash = Context::new(&SHA256);
         hash.update(&HEADER);
-        Self { hash, rows: 0 }
+        Self { hash, blocks: 0, rows: 0 }
     }
 
     pub(super) fn add(&mut self, block: &Block) {
         self.hash.update(&block.bytes);
+        self.blocks += 1;
         self.rows += u64::from(block.rows);
+    }
+
+    /// The number of blocks that were added.
+    pub(super) fn blocks(&self) -> usize {
+        self.blocks
     }
 
     pub(super) fn rows(&self) -> u64 {

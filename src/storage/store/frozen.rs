@@ -7,8 +7,11 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::contents::Contents;
 use super::export::{self, Block, Export, Trailer};
+use super::iter::CHUNK_BYTES;
 use super::key::Key;
 use super::scrub::ignore_damage;
 use super::segments::RowRef;
@@ -40,10 +43,8 @@ pub(crate) struct VirtualExport {
     /// For each block, its offset in the export and the key from which to read its rows.
     blocks: Vec<(u64, Vec<u8>)>,
     trailer_offset: u64,
-    trailer: Vec<u8>,
-    pub(crate) row_count: u64,
-    /// The SHA-256 digest of the export, as in [`Export::digest`].
-    pub(crate) digest: [u8; 32],
+    /// Covers the blocks from the start of the export that have been read so far.
+    trailer: Mutex<Trailer>,
 }
 
 impl Store {
@@ -70,7 +71,9 @@ impl Store {
         write_atomically(file, |out| export.write_to(out)).map_err(|error| {
             error.downcast().unwrap_or_else(|error| StoreError::io("cannot export to", file)(error))
         })?;
-        Ok(Export { file: file.to_owned(), bytes: export.bytes(), rows: export.row_count, digest: export.digest })
+
+        let digest = export.digest().expect("every block was read");
+        Ok(Export { file: file.to_owned(), bytes: export.bytes(), rows: export.verified_rows(), digest })
     }
 }
 
@@ -133,17 +136,77 @@ impl FrozenRows {
             offset += block.bytes().len() as u64;
         }
 
-        let row_count = trailer.rows();
-        let (trailer, digest) = trailer.finish();
         Ok(VirtualExport {
             rows: self,
             eviction_boundaries,
             blocks,
             trailer_offset: offset,
-            trailer,
-            row_count,
-            digest,
+            trailer: Mutex::new(trailer),
         })
+    }
+
+    /// Prepares the same export as [`Self::export`], but reads only the rows of topics and the rows that must be
+    /// trimmed. The other rows are verified, and the digest is computed, while the export is read.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`], [`StoreError::Io`].
+    pub(crate) fn export_lazily(self) -> Result<VirtualExport, StoreError> {
+        debug_assert!(self.topic_row_overrides.is_none(), "the index doesn't have the lengths of overrides");
+
+        let segments = &self.contents.segments;
+        let mut eviction_boundaries = EvictionBoundaries::default();
+        for (key, value) in bulk::read(segments.range(&(TOPIC_ROWS.start.to_vec()..TOPIC_ROWS.end.to_vec()))) {
+            eviction_boundaries.note_topic_row(&key, &value?, &segments.index);
+        }
+
+        let mut blocks = Vec::new();
+        let mut offset = export::HEADER.len() as u64;
+        let mut room_in_block = 0_usize;
+        let mut rest = layout::all_keys();
+        loop {
+            let rows = self.measure_first_rows(&rest, &eviction_boundaries)?;
+            let Some((last, _)) = rows.last() else { break };
+            rest.start = layout::key_after(last);
+
+            // As in `encode_block`, a block ends with the row that fills it.
+            for (key, bytes) in rows {
+                if room_in_block == 0 && bytes > 0 {
+                    blocks.push((offset, key));
+                    offset += Block::HEADER_BYTES as u64;
+                    room_in_block = export::BLOCK_BYTES;
+                }
+                offset += bytes as u64;
+                room_in_block = room_in_block.saturating_sub(bytes);
+            }
+        }
+
+        let trailer = Mutex::new(Trailer::new());
+        Ok(VirtualExport { rows: self, eviction_boundaries, blocks, trailer_offset: offset, trailer })
+    }
+
+    /// Returns the first keys of a range in order, each with its row's size in the export, which is zero if the row is
+    /// omitted. The result is empty only if the range has no rows.
+    fn measure_first_rows(
+        &self,
+        keys: &Range<Vec<u8>>,
+        eviction_boundaries: &EvictionBoundaries,
+    ) -> Result<Vec<(Vec<u8>, usize)>, StoreError> {
+        let mut chunk = self.contents.chunk(keys, false, CHUNK_BYTES);
+        let mut sizes = Vec::new();
+
+        let is_exported_whole = |row: &RowRef| eviction_boundaries.first_retained_key_after(&row.key.0).is_none();
+        for RowRef { key, segment, row } in chunk.extract_unread(is_exported_whole) {
+            sizes.push((key.to_vec(), export::ROW_HEADER_BYTES + key.len() + segment.value_bytes(row)));
+        }
+
+        for (key, value) in chunk.read() {
+            let mut block = Block::new();
+            self.push_retained(&mut block, &key, value, eviction_boundaries)?;
+            sizes.push((key, block.bytes().len() - Block::HEADER_BYTES));
+        }
+
+        sizes.sort_unstable();
+        Ok(sizes)
     }
 
     /// Encodes the block that begins at the key `from`, and also returns the key at which the next block begins.
@@ -199,7 +262,18 @@ impl FrozenRows {
 
 impl VirtualExport {
     pub(crate) fn bytes(&self) -> u64 {
-        self.trailer_offset + self.trailer.len() as u64
+        self.trailer_offset + Trailer::BYTES as u64
+    }
+
+    /// The digest of the export, as in [`Export::digest`]. It is known once every row has been read and verified.
+    pub(crate) fn digest(&self) -> Option<[u8; 32]> {
+        let trailer = self.trailer.lock().clone();
+        if trailer.blocks() == self.blocks.len() { Some(trailer.finish().1) } else { None }
+    }
+
+    /// The number of rows that have been read and verified so far.
+    pub(super) fn verified_rows(&self) -> u64 {
+        self.trailer.lock().rows()
     }
 
     /// The total size of the segments that this export keeps from being deleted.
@@ -223,9 +297,9 @@ impl VirtualExport {
 
             let started_blocks = self.blocks.partition_point(|(start, _)| *start <= at);
             match started_blocks.checked_sub(1).and_then(|index| self.blocks.get(index)) {
-                _ if at >= self.trailer_offset => append(self.trailer_offset, &self.trailer),
+                _ if at >= self.trailer_offset => append(self.trailer_offset, &self.encode_trailer()?),
                 None => append(0, &export::HEADER),
-                Some((start, from)) => append(*start, self.encode_block(from)?.bytes()),
+                Some((start, _)) => append(*start, self.encode_block(started_blocks - 1)?.bytes()),
             }
         }
         Ok(out)
@@ -245,10 +319,29 @@ impl VirtualExport {
         Ok(())
     }
 
-    fn encode_block(&self, from: &[u8]) -> Result<Block, StoreError> {
+    /// Encodes a block, and adds it to the digest if it is the next one that the digest lacks.
+    fn encode_block(&self, index: usize) -> Result<Block, StoreError> {
+        let (_, from) = self.blocks.get(index).expect("the block exists");
         let found = self.rows.encode_block(from, |block, key, value| {
             self.rows.push_retained(block, key, value, &self.eviction_boundaries)
         })?;
-        Ok(found.expect("rows are frozen").0)
+        let (block, _) = found.expect("rows are frozen");
+
+        let mut trailer = self.trailer.lock();
+        if trailer.blocks() == index {
+            trailer.add(&block);
+        }
+        Ok(block)
+    }
+
+    /// Encodes the trailer. If readers have skipped blocks, this first reads what the digest lacks.
+    fn encode_trailer(&self) -> Result<Vec<u8>, StoreError> {
+        let hashed_blocks = self.trailer.lock().blocks();
+        for index in hashed_blocks..self.blocks.len() {
+            self.encode_block(index)?;
+        }
+
+        let trailer = self.trailer.lock().clone();
+        Ok(trailer.finish().0)
     }
 }

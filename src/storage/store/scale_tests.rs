@@ -50,7 +50,10 @@ proptest! {
         for step in [Step::Freeze].into_iter().chain(steps) {
             match step {
                 Step::Commit(changes) => store.commit(changes)?,
-                Step::Freeze => frozen.push((store.freeze()?.export()?, Vec::from_iter(rows(&store)))),
+                Step::Freeze => {
+                    frozen.push((store.freeze()?.export()?, Vec::from_iter(rows(&store))));
+                    frozen.push((store.freeze()?.export_lazily()?, Vec::from_iter(rows(&store))));
+                }
                 Step::Reclaim => drop(store.reclaim(u64::MAX / 2, 0)?),
                 Step::Renew => store.renew_database()?,
                 Step::Import => store = store.import(&store.export(&file)?.file)?,
@@ -87,7 +90,7 @@ fn small_rows_are_read_with_few_system_calls() {
         store.commit((0..2_000).map(|topic| put(topic, position, 100))).expect("commits");
     }
     let before = reads();
-    assert_eq!(store.freeze().and_then(FrozenRows::export).expect("exports").row_count, 6_000);
+    assert_eq!(store.freeze().and_then(FrozenRows::export).expect("exports").verified_rows(), 6_000);
     assert_eq!(rows(&store).len(), 6_000);
     store.segments().verify_newest().expect("reads");
     scrub_all(&store);

@@ -309,6 +309,11 @@ impl Segment {
         self.row_offset_and_len(row).1.into()
     }
 
+    /// The length of a row's value, without its checksum.
+    pub(super) fn value_bytes(&self, row: u16) -> usize {
+        (self.row_offset_and_len(row).1 as usize).saturating_sub(CRC_BYTES)
+    }
+
     /// When the segment's file was written.
     pub(super) fn written_at(&self) -> Result<Instant, StoreError> {
         let path = self.file.paths.iter().find(|path| path.exists()).map_or(self.file.path(), PathBuf::as_path);

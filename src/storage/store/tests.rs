@@ -103,7 +103,7 @@ fn a_frozen_store_reads_like_its_export_whatever_is_committed_and_then_frees_its
     store.commit((0..40).map(|position| put(position % 3, position, 50_000)).chain(others)).expect("commits");
     let file = fs::read(store.export(&dir.path().join("file")).expect("exports").file).expect("reads");
 
-    let export = store.freeze().and_then(|rows| rows.export()).expect("exports");
+    let export = store.freeze().and_then(|rows| rows.export_lazily()).expect("exports");
     store.commit([0, 1, 2].map(delete_topic)).expect("commits");
     assert_eq!(export.bytes(), file.len() as u64);
     for offset in [0, 5, 12, 13, 400_000, file.len() - 60, file.len() - 1, file.len()] {
