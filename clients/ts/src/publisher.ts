@@ -1,6 +1,7 @@
 import type {Client} from './client.js'
 import {systemClock} from './clock.js'
 import {RefusedError, ReplError} from './error.js'
+import type {ApiResponse} from './http.js'
 import {contextOf} from './internals.js'
 import type {Acknowledgement} from './message.js'
 import {
@@ -12,10 +13,10 @@ import {
   type MessageOptions,
   type PublishOptions,
 } from './publish.js'
-import {createEndGuard, createQueue, type Outgoing, type Queue} from './queue.js'
+import {createEndGuard, createQueue, type Batch, type Outgoing, type Queue} from './queue.js'
 import {userChanged} from './request.js'
 import {sleep} from './signal.js'
-import {watchUser} from './token.js'
+import {watchSignIn, watchUser} from './token.js'
 import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 
 /** Options of a publisher. */
@@ -63,6 +64,8 @@ export interface Publisher<Value = unknown> {
 
 interface Publish extends Outgoing {
   readonly hasUserChanged: (() => boolean) | undefined
+  /** Whether the message was queued after the `refreshToken` call that announced the current user. */
+  readonly followsSignIn?: (() => boolean) | undefined
   /** The message's number within an LLM response. The broker accepts each number only once per topic. */
   readonly writerSeq?: number | undefined
 }
@@ -96,7 +99,9 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
           if (isFull(queue, queueMax)) throw new ReplError('queue-full', `${queueMax} messages are already queued`)
           return messageJson({value: client.check(topic, value), headers, type, end})
         })
-        return queue.add({json, key, end, hasUserChanged: tokens && watchUser(tokens)}).result
+        const hasUserChanged = tokens && watchUser(tokens)
+        const followsSignIn = tokens && watchSignIn(tokens)
+        return queue.add({json, key, end, hasUserChanged, followsSignIn}).result
       } catch (error) {
         if (stopOnFailure) queue.failure = {error}
         return Promise.reject(error)
@@ -121,32 +126,49 @@ export function createPublisherQueue(
   if (!(batchMax > 0)) throw new RangeError(`batchMax is ${batchMax}, not 1 to 1,000`)
   const flushes: (() => void)[] = []
 
+  const post = async (batch: Batch<Publish>): Promise<ApiResponse> => {
+    const {open, content, request, split} = batch
+    const [first] = open
+    const isOfPreviousUser = (): boolean => [...open].some((line) => line.hasUserChanged?.())
+
+    try {
+      if (isOfPreviousUser()) throw userChanged()
+      const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
+      return await client.request({
+        method: 'POST',
+        path,
+        ...request,
+        ...content(),
+        signal,
+        patienceMs,
+        isOfPreviousUser,
+      })
+    } catch (error) {
+      if (error instanceof ReplError && error.code === 'user-changed') {
+        const sizeBefore = open.size
+        rejectPreviousUser(error)
+        const hadBothUsers = open.size > 0 && open.size < sizeBefore
+        if (hadBothUsers && !stopOnFailure) return post(batch)
+      }
+
+      // An application's own `Client` doesn't call `onContentRejected`, so the error has to show when to split.
+      if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
+      throw error
+    }
+  }
+
+  /** Rejects every queued message that is not known to be the current user's. */
+  const rejectPreviousUser = (error: ReplError): void => {
+    for (const line of lines) {
+      const isOfCurrentUser = line.followsSignIn?.() && !line.hasUserChanged?.()
+      if (!isOfCurrentUser) line.reject(error)
+    }
+  }
+
   const {lines, add} = createQueue<Publish>({
     batchMax: Math.min(batchMax, BATCH_LINES_MAX),
     linger: async () => lingerMs > 0 && sleep(systemClock, lingerMs, signal).catch(() => {}),
-    async post({open, content, request, split}) {
-      const [first] = open
-      const isOfPreviousUser = (): boolean => [...open].some((line) => line.hasUserChanged?.())
-      try {
-        if (isOfPreviousUser()) throw userChanged()
-        const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
-        return await client.request({
-          method: 'POST',
-          path,
-          ...request,
-          ...content(),
-          signal,
-          patienceMs,
-          isOfPreviousUser,
-        })
-      } catch (error) {
-        // The queued messages may be the previous user's too.
-        if (error instanceof ReplError && error.code === 'user-changed') for (const line of lines) line.reject(error)
-        // An application's own `Client` doesn't call `onContentRejected`, so the error has to show when to split.
-        if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
-        throw error
-      }
-    },
+    post,
     onError(error) {
       if (!stopOnFailure) return
       queue.failure = {error}

@@ -322,6 +322,12 @@ export function watchUser(tokens: TokenProvider): () => boolean {
   }
 }
 
+/** Returns a function that tells whether this call came after the `refreshToken` that announced the current user. */
+export function watchSignIn(tokens: TokenProvider): () => boolean {
+  const {refreshes} = tokens
+  return () => refreshes >= tokens.userSince
+}
+
 /** The `sub` of a token; empty if it has none, or is not a JWT. */
 export function userOf(token: string | undefined): string {
   return `${claimsOf(token).sub ?? ''}`

@@ -31,6 +31,45 @@ test("a publish from before the next user's first token survives their next refr
   await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toMatchObject({seq: 1})]))
 })
 
+describe("a publisher that still has the previous user's message", () => {
+  const REJECTED = {reason: {code: 'user-changed'}}
+  const STORED = {value: {seq: 1}}
+
+  test.each([
+    {isSubscribed: true, options: {}, outcome: STORED},
+    {isSubscribed: false, options: {}, outcome: STORED},
+    {isSubscribed: true, options: {batchMax: 1}, outcome: STORED},
+    {isSubscribed: true, options: {stopOnFailure: true}, outcome: REJECTED},
+  ])("stores the next user's, unless it stops on failure: %j", async ({isSubscribed, options, outcome}) => {
+    const world = new Simulation()
+    let user = 'ada'
+    const client = world.connect({token: () => world.sign(['*'], user)})
+    await world.measure(isSubscribed ? client.subscribe('news').ready : client.publish('news', 0))
+    const publisher = createPublisher(client, 'chat', options)
+    const ofAda = [publisher.publish(1), publisher.publish(2)]
+
+    user = 'bob'
+    const signedIn = refreshToken(client)
+    const results = Promise.allSettled([...ofAda, publisher.publish(3)])
+    await world.measure(Promise.all([signedIn, results]))
+    expect(await results).toMatchObject([REJECTED, REJECTED, outcome])
+  })
+
+  test('rejects its whole queue if the user has changed without refreshToken', async () => {
+    const world = new Simulation()
+    let user = 'ada'
+    const client = world.connect({token: () => world.sign(['*'], user, 5)})
+    world.proxy.inject({name: 'gateway error', path: '/topics', status: 502, durationMs: 10_000})
+    const publisher = createPublisher(client, 'chat', {batchMax: 1})
+    const results = Promise.allSettled([publisher.publish(1), publisher.publish(2)])
+    await world.clock.advance(1_000)
+
+    user = 'bob'
+    await world.measure(results)
+    expect(await results).toMatchObject([REJECTED, REJECTED])
+  })
+})
+
 describe('publishes that have had no token', () => {
   /** A page that has published as Ada. Its token route takes 300 ms, and fails while nobody is signed in. */
   async function start() {
