@@ -31,6 +31,19 @@ test("a publish from before the next user's first token survives their next refr
   await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toMatchObject({seq: 1})]))
 })
 
+test('a publish is not sent as the next user if its token function waits for their sign-in', async () => {
+  const world = new Simulation()
+  let user = Promise.resolve('ada')
+  const client = world.connect({token: async () => world.sign(['*'], await user)})
+  await world.measure(client.publish('chat', 0))
+  await refreshToken(client)
+
+  user = world.clock.wait(300).then(() => 'bob')
+  const ofAda = client.publish('chat', 1)
+  await world.clock.advance(100)
+  await world.measure(Promise.all([refreshToken(client), expect(ofAda).rejects.toThrow('user-changed')]))
+})
+
 describe("a publisher that still has the previous user's message", () => {
   const REJECTED = {reason: {code: 'user-changed'}}
   const STORED = {value: {seq: 1}}
@@ -138,6 +151,29 @@ describe('publishes that have had no token', () => {
 
     cookie.user = user
     await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toBe(outcome)]))
+  })
+
+  test('are stored if the next user calls refreshToken again once their first token has arrived', async () => {
+    const {world, cookie, client, publish} = await start()
+    world.proxy.inject({name: 'gateway error', path: '/topics', status: 502, durationMs: 2_000})
+    cookie.user = 'bob'
+    await refreshToken(client)
+    const published = publish()
+    await world.clock.advance(400)
+
+    await world.measure(Promise.all([refreshToken(client), expect(published).resolves.toBe('stored')]))
+  })
+
+  test("are stored if they follow refreshToken, although the closed client's first fetch fails", async () => {
+    const {world, cookie, client, publish} = await start()
+    cookie.user = ''
+    await refreshToken(client)
+    const published = publish()
+    client.close()
+    await world.clock.advance(100)
+
+    cookie.user = 'bob'
+    await world.measure(expect(published).resolves.toBe('stored'))
   })
 
   test('are stored if the next user makes them on an idle client, and closes it at once', async () => {
