@@ -19,15 +19,19 @@ export function culpritsOf(stream: Stream, refusal: Refusal): Subscriber[] {
   if (name) return suspects.filter((each) => namesOf(each.selection).includes(name) && !needsNewerToken(each, refusal))
 
   const haveDifferentRequests = halve(suspects).length > 1
-  // The request may have had a new token, which lacks a permission that an existing subscriber needs.
+  // If this stream was opened to switch tokens, the new token may lack a permission that an older subscriber needs.
   const mayBeDueToToken = !stream.replaces.every(isCurrent)
-  // A suspect with a cursor was accepted on a stream of its own, so only the merged request may be unacceptable.
+  // A subscriber that has a cursor was accepted before. The cause may then be the combination of several streams in one
+  // request, such as a URL that is too long, rather than that subscriber.
   const mayBeDueToMerge = stream.replaces.length > 0 && suspects[0]?.cursor
   const isInDoubt = haveDifferentRequests || mayBeDueToToken || mayBeDueToMerge
   return isInDoubt && !isClientWide(refusal.error) ? [] : suspects
 }
 
-/** Whether the rejected token may have been requested before the subscriber began, and lack a newer permission. */
+/**
+ * Whether the rejected token may have been requested before the call of `subscribe`. It could then lack a permission
+ * that was granted just before the call, so the subscriber should try again with a new token.
+ */
 export function needsNewerToken({generation = -1}: Subscriber, refusal: Refusal): boolean {
   return generation >= refusal.generation
 }

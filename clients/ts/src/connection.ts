@@ -94,7 +94,7 @@ export function connect(
 
   const open = async (init: object | undefined): Promise<never> => {
     const headers = {Accept: 'text/event-stream', ...authorization(token), ...(cursor && {'Last-Event-ID': cursor})}
-    // Every stream's path has a query. Older nodes ignore the parameter.
+    // The path already has a query string, so `&` is safe. Nodes that can't compress ignore the parameter.
     if (context.compress) path += '&compress=gzip'
     const response = await fetch(url + path, {...init, headers, cache: 'no-store', signal})
 
@@ -104,7 +104,8 @@ export function connect(
     }
     if (!response.body) throw new UnavailableError('buffered', BUFFERED)
 
-    // Later polls give no time sample: a proxy may have held back their headers for as long as the poll waited.
+    // Read the broker's clock from the headers, except in follow-up polls, which have a `cursor`. A proxy may hold back
+    // their headers for as long as the poll waits, so the time would be stale.
     if (!cursor) {
       const time = Date.parse(`${response.headers.get('Repl-Time')}`) || 0
       sink.response?.({time, receivedAt: clock.now(), roundTripMs: elapsedMs()})

@@ -17,7 +17,10 @@ export interface Context {
    * The topics that the next token should allow. They are tracked only if the application has a `tokenFor` function.
    */
   readonly needs: Needs | undefined
-  /** Recent token renewals whose requests have not succeeded. They count against the limits in `renewal.ts`. */
+  /**
+   * The tokens that were recently fetched after a rejection, and have not led to a success. `renewal.ts` limits their
+   * number, to protect the application's token endpoint.
+   */
   readonly renewals: Set<UselessRenewal>
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
@@ -31,7 +34,7 @@ export interface Context {
   readonly timeoutMs: number
   /** The user's id, for brokers that require no token. */
   readonly user: string | undefined
-  /** The transport that the application has forced. */
+  /** Set if the application has chosen streams or long polling. Otherwise, the client chooses automatically. */
   readonly transport: ClientOptions['transport']
   /** Whether to ask for gzip. */
   readonly compress: boolean | undefined

@@ -29,7 +29,10 @@ export interface Place {
   readonly createdAt?: string | undefined
 }
 
-/** Whether a message comes after another. A node whose disk was rolled back reuses cursors, so times count too. */
+/**
+ * Whether a message comes after another. A later creation time also counts, because a node that was restored from an
+ * old copy of its disk gives new messages cursors that were already used.
+ */
 export function isNewer(message: Place, other: Place | undefined): boolean {
   // A comparison with a missing time is false.
   return !other || isAfter(message.id, other.id) || (message.createdAt as string) > (other.createdAt as string)

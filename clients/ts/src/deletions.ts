@@ -1,12 +1,13 @@
-// A deletion has no position of its own, so the broker repeats it to every connection that resumes from the last
-// message before it. On a quiet cluster, that is every connection.
+// Filters out repeated reports that a topic was deleted. A deletion doesn't advance the cursor, so the broker reports
+// it again on every reconnect until a newer message has moved the cursor past it.
 import {isAfter, type Cursor} from './cursor.js'
 
 /** The latest deletions that a subscriber or a stream knows of. */
 export interface Deletions {
   readonly topics: Set<string>
   /**
-   * All of these deletions happened at or before this cursor. For replayed deletions, it is unset until `repl.ready`.
+   * All of these deletions happened at or before this cursor. While a new connection replays past events, the bound is
+   * unknown, and stays unset until the `repl.ready` event ends the replay.
    */
   upTo?: Cursor | undefined
 }

@@ -2,14 +2,20 @@ import type {Clock} from './clock.js'
 import type {Diagnosis} from './retry.js'
 import type {ConnectionState} from './state.js'
 
-/** A gateway may reject everything for a moment during a deployment. After this long, the session has probably ended. */
+/**
+ * How long a gateway must reject all requests before the state becomes `denied`. A shorter period may be a deployment,
+ * while a longer one suggests that the user's session has expired.
+ */
 const DENIED_AFTER_MS = 30_000
 
 /** Finds out whether a gateway keeps answering all requests with 401 or 403. */
 export interface Denial {
   /** The client's state during a denial. It stays the same object, so that state listeners are called only once. */
   state?: ConnectionState | undefined
-  /** Records a failed attempt of a stream. Returns a limit for the backoff, so that a denial isn't reported late. */
+  /**
+   * Records a failed attempt of a stream. Returns the longest allowed wait before the next attempt, in milliseconds, so
+   * that a long backoff doesn't delay the state `denied`.
+   */
   record(diagnosis: Diagnosis | undefined): number
   clear(): void
 }
@@ -29,7 +35,8 @@ export function createDenial(clock: Clock): Denial {
         deadlines.delete(diagnosis.url)
       }
 
-      // Without a diagnosis, the application's `token` or `url` has failed.
+      // There is no diagnosis if the application's `token` or `url` function failed, which says nothing about the
+      // gateway.
       if (!diagnosis || !deadlines.size) denial.clear()
       return Infinity
     },

@@ -16,18 +16,21 @@ import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
 
 /**
- * Passes the events of one stream to its subscribers. An event visits only the subscribers of its topic, and those that
- * have a position of their own (see {@link Positions}).
+ * Passes the events of one stream to its subscribers. To stay fast with many subscribers, it handles only those of the
+ * event's topic, and those whose position is tracked individually (see {@link Positions}).
  */
 export interface Dispatcher {
   readonly positions: Positions
-  /** The selections that the next connection has to cover. */
+  /** The topics, patterns and presence that the subscribers need the next connection to request. */
   wanted(): Selection[]
-  /** Resets the dispatcher for a new connection. Subscribers that the selection doesn't cover wait for a later one. */
+  /**
+   * Resets the dispatcher for a new connection. A subscriber that needs more than the connection's `selection` gets no
+   * events until a later connection includes all of its topics.
+   */
   begin(selection: Selection, cursor: Cursor | undefined, lists: KeptLists): void
-  /** Delivers the presence snapshots, which are held back until the connection has brought them up to date. */
+  /** Delivers the member lists and online statuses, which are withheld until a new connection has caught up. */
   releasePresence(): void
-  /** The member list of a topic, if a connection that resumes from `cursor` can continue it. */
+  /** The known member list of a topic, if a connection that resumes from `cursor` needs only the changes to it. */
   list(topic: string, cursor: Cursor): PresenceSnapshot | undefined
   /**
    * Adds a subscriber that continues from the current cursor. Returns `false` if the stream doesn't select all that it
@@ -63,15 +66,18 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const congested = new Set<Subscriber>()
 
   let snapshots = createPresenceSnapshots()
-  /** Subscribers see no presence before the connection's first `repl.ready`, since the kept lists may be outdated. */
+  /**
+   * Whether presence may be delivered. It is `false` until the connection has caught up (`repl.ready`), since member
+   * lists from the previous connection may be outdated.
+   */
   let isPresenceCurrent = false
-  /** Named topics that have ended (had their final message), for subscribers that are added later. */
+  /** The topics, selected by name, that have had their final message. Subscribers that join later are told of them. */
   const ended = new Set<string>()
 
   /**
-   * Gaps and deletions, by topic, deferred until the stream reaches a subscriber's resume cursor. The broker reports them
-   * before the history, without a position. If a message of the topic follows that the subscriber has already received,
-   * they are older than that message, and are dropped.
+   * Postponed reports of gaps and deletions, by subscriber and topic. A shared stream may resume before a subscriber's
+   * own cursor, and report losses that are too old to concern that subscriber. A report is dropped if the stream then
+   * replays a message of the topic from before the cursor, and is delivered otherwise.
    */
   const deferred = new Map<Subscriber, Map<string, (() => void)[]>>()
   /**
@@ -91,8 +97,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
     const {cursor, start} = subscriber
-    // A tail that was restarted asks for a time instead of a cursor. The broker then can't notice that the subscriber
-    // comes from another epoch, so the client reports that gap itself.
+    // A `{last: n}` subscription that has moved to another stream resumes from a time instead of a cursor. A time has
+    // no epoch, so the broker can't detect that the cluster was restored meanwhile. The client reports that gap itself.
     if (start?.kind === 'since' && cursor && !isSameEpoch(id, cursor)) {
       subscriber.cursor = id
       reportGap(subscriber, {requested: cursor, firstAvailable: id, reason: 'epoch', topics: []})
@@ -111,8 +117,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   /**
-   * Whether a message is recent enough for a subscriber's start. Without a message, the question is about a gap. If
-   * this stream can't tell, the subscriber is restarted on another one.
+   * Whether a message, or a gap if `message` is omitted, is recent enough to be delivered to a new subscriber. If that
+   * can't be determined, the subscriber is moved to a stream that begins exactly where its subscription starts.
    */
   const checkStart = (subscriber: Subscriber, message?: Message): boolean => {
     const {start} = subscriber
@@ -123,7 +129,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     if (verdict !== 'restart') return verdict === 'deliver'
 
     if (start.kind === 'early') {
-      // All early subscribers restart together, so that they need only one more stream.
+      // Move every subscriber for which this stream began too early, so that they can all share one new stream.
       for (const other of unsettled) {
         if (other.start?.kind === 'early' && attached.has(other)) restart(other)
       }
@@ -135,8 +141,9 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
   /** Returns `false` if the subscriber skips the message. */
   const deliver = (subscriber: Subscriber, message: Message, id: Cursor): boolean => {
-    // `markReady` may have moved `after` ahead for a lagging node. If the node was rolled back instead, new messages
-    // reuse those cursors, and must not be skipped.
+    // `markReady` may have set `after` to a message that the node didn't have yet, assuming that the node was lagging.
+    // If the node was restored from an old disk instead, it reuses cursors for new messages. Stop skipping at the first
+    // message that is newer by cursor or by creation time.
     if (subscriber.after === subscriber.newest?.id && isNewer(message, subscriber.newest)) subscriber.after = undefined
     if (!advance(subscriber, id, message.topic)) return false
 
@@ -152,11 +159,12 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const reportGap = (subscriber: Subscriber, gap: Gap): void => {
-    // A change of epoch is always reported, since no stream can show whether the lost messages preceded the start.
+    // Gaps from before the subscription began are hidden. A change of epoch (a restore) is always reported, because it
+    // is unknown when the lost messages were published.
     if (gap.reason === 'epoch' || checkStart(subscriber)) runCallback(() => subscriber.gap(gap))
   }
 
-  /** Moves all subscribers to an event that is not a message. */
+  /** Advances the cursors of all subscribers to the `id` of a control event, such as `repl.ready`. */
   const pass = (id: Cursor, isUpToDate: boolean): void => {
     positions.pass(id)
     for (const subscriber of unsettled) {
@@ -165,7 +173,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       // Reporting a deferred gap may have moved the subscriber to another stream.
       if (!isNew || !attached.has(subscriber)) continue
 
-      // The application must not see a cursor from before the start: resuming from it would replay older messages.
+      // The stream may begin before the call of `subscribe`. Don't expose a cursor from that period: an application
+      // that resumed from it would get messages from before its subscription.
       const {start, cursor} = subscriber
       const hasStarted = !start || (cursor ? isAfter(id, cursor) : isUpToDate)
       if (hasStarted) subscriber.cursor = id
@@ -174,7 +183,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
   const markReady = (subscriber: Subscriber, id: Cursor): void => {
     const newest = subscriber.from === 'now' && subscriber.start?.newest
-    // This node may lag behind, and send messages later that the client had seen before the call. Skip those too.
+    // A lagging node may still send messages that the client had seen before `subscribe` was called. Skip them.
     if (newest && isSameEpoch(newest.id, id) && isAfter(newest.id, subscriber.after ?? id)) {
       subscriber.cursor = subscriber.after = newest.id
       subscriber.newest = newest
@@ -187,7 +196,10 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     runCallback(() => subscriber.ready())
   }
 
-  /** Returns whether any subscriber has received the message. `isNew` says whether the settled subscribers lack it. */
+  /**
+   * Returns whether any subscriber has received the message. `isNew` is `false` if the subscribers that share one
+   * position already got the message from an earlier connection.
+   */
   const dispatchMessage = (message: Message, id: Cursor, isNew: boolean): boolean => {
     const {topic, end} = message
     reported.deletions?.topics.delete(topic)
@@ -209,7 +221,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
     for (const subscriber of candidates) {
       unsettle(subscriber)
-      // After a rollback, the stream sends only new messages, so none may be skipped.
+      // A node that was restored from an old disk reuses cursors for new messages, so stop filtering out duplicates.
       if (isRollback(gap)) {
         subscriber.after = undefined
         subscriber.start = undefined
@@ -218,8 +230,9 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       const topics = gap.topics.filter((topic, index) => mayHaveMissed(subscriber, topic, lastMissed?.[index]))
       const mayBeAny = !namesAllTopics || topics.length >= GAP_TOPICS_MAX
 
-      // A deletion event follows, and must not count as a repetition. A starting subscriber records the deletion now,
-      // since the gap may move it to another stream.
+      // The broker follows a `recreated` gap with a deletion event. Forget the topic's earlier deletion, so that this
+      // event isn't dropped as a duplicate. For a subscriber that is still starting, mark the deletion as known
+      // instead, since it may predate the subscription, and the gap may move the subscriber to another stream.
       if (gap.reason === 'recreated') {
         for (const topic of topics) {
           if (isStarting(subscriber)) recordDeletion(subscriber, topic, id, isReplay)
@@ -227,7 +240,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
         }
       }
 
-      // Even a subscriber past `firstAvailable` may be affected, because that message may belong to another topic.
+      // A subscriber whose cursor is past `firstAvailable` may still have missed messages, since the loss can end later
+      // in some topics. Its report is postponed until the replayed messages show whether it is affected.
       const isAhead = subscriber.after && !isAfter(gap.firstAvailable, subscriber.after)
       if (isAhead && !mayBeAny) {
         for (const topic of topics) defer(subscriber, topic, () => reportGap(subscriber, {...gap, topics: [topic]}))
@@ -235,26 +249,29 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
         reportGap(subscriber, {...gap, topics: topics.slice(0, GAP_TOPICS_MAX)})
       }
 
-      // A subscriber can't tell that its list is incomplete, so it also gets a gap that stands for any topic.
+      // If the list of affected topics may be incomplete, report a gap with an empty list, which means "any topic".
       if (mayBeAny) reportGap(subscriber, {...gap, topics: []})
     }
   }
 
   const dispatchDeletion = (topic: string, id: Cursor): void => {
-    // If the topic had ended, only a new stream tells later subscribers whether it is gone for good.
+    // Treat an ended topic that is deleted as no longer selected. A later subscriber then causes a new connection, on
+    // which the broker reports the topic's current state.
     if (ended.delete(topic)) selection = {...selection, topics: selection.topics.filter((other) => other !== topic)}
 
     const wasReplayed = isReplay
     recordDeletion(reported, topic, id, wasReplayed)
     for (const subscriber of attached.of(topic)) {
-      // Only a stream that begins at the subscriber's own time shows whether the deletion is older.
+      // This stream began before the subscriber's start time, and a deletion has no timestamp. Move the subscriber to a
+      // stream that begins at its own start, which reports the deletion only if it is relevant.
       if (subscriber.start?.beginsEarlier) {
         restart(subscriber)
         continue
       }
 
       unsettle(subscriber)
-      // The deletion may be older than the call. If newer messages were deleted with the topic, there is a gap.
+      // A subscriber that is still starting isn't told, since the deletion may predate its call of `subscribe`. If the
+      // deletion has removed messages that the subscriber should have received, it gets a gap instead.
       const mayBeOlder = isStarting(subscriber)
       const report = (): void => {
         if (recordDeletion(subscriber, topic, id, wasReplayed) && !mayBeOlder) subscriber.deleted(topic)
@@ -275,7 +292,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     wanted: () => [attached.selection(), ...[...unsettled].map(({selection}) => selection)],
     list(topic, cursor) {
       const list = snapshots.list(topic)
-      // If presence was off, ask for the whole list again: a list of changes wouldn't say whether it still is.
+      // If the topic had presence turned off, request the full list again. Only a full list says whether it is still
+      // off.
       return list && !('off' in list) && isSameEpoch(list.at, cursor) ? list : undefined
     },
     begin(next, cursor, lists) {
@@ -287,7 +305,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       ended.clear()
       deferred.clear()
 
-      // A subscriber that has joined the previous connection while this one was opening may need more than it selects.
+      // A subscriber that was added after this connection was requested may need topics that the request lacks. Detach
+      // it until a later connection includes them.
       if (!covers(selection, attached.selection())) {
         for (const subscriber of attached) {
           if (covers(selection, subscriber.selection)) continue
@@ -383,7 +402,7 @@ function mayHaveMissed({selection, after}: Subscriber, topic: string, lastMissed
   return !isPastLoss && selects(selection, topic)
 }
 
-/** Whether a subscriber wants only what happens after its call, and its stream may not have got there yet. */
+/** Whether a subscriber starts `now`, and its stream may still be sending events from before the `subscribe` call. */
 function isStarting({start, cursor, from}: Subscriber): boolean {
   return !!start && !cursor && from === 'now'
 }

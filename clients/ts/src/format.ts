@@ -30,7 +30,8 @@ export function createFormat(): Format {
       return `${type ? `event: ${type}\n` : ''}${hasIds ? `id: ${id}\n` : ''}data: ${data}\n\n`
     },
     heartbeat: () => (hasIds ? COMMENT : '\n'),
-    // Google's SDK ignores the error event, but throws if text follows the last blank line. The comment makes it fail.
+    // Google's SDK ignores `error` events, but throws if a stream ends with an unterminated event. A trailing SSE
+    // comment triggers that, so that a failed Gemini response doesn't look complete.
     error: (error) => `event: error\ndata: ${JSON.stringify({error})}\n\n${hasIds ? '' : COMMENT}`,
   }
 }

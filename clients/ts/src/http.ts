@@ -4,7 +4,10 @@ import {ERROR_BYTES_MAX, FOREIGN_RETRY_MS_MAX, RESPONSE_BYTES_MAX, SMALL_REQUEST
 import {isTemporary, QUOTA_CODES} from './policy.js'
 import {abortable, onAbort, throwIfAborted} from './signal.js'
 
-/** The codes of the broker's 4xx problems. An application's test double may send one without a problem `type`. */
+/**
+ * The codes of the broker's 4xx problems. They identify a response as the broker's even if it has no `type` field,
+ * which an application's mock of the broker may omit.
+ */
 const CLIENT_ERROR_CODES =
   /^(invalid-(body|topic-name|pattern|user|cursor|key|query|request|token)|(route|topic|policy|node|revocation)-not-found|(origin|method|host)-not-allowed|topic-(exists|ended)|not-(upgraded|caught-up|voter)|(key|writer-seq)-reused|(head-)?too-large|(publish|creation)-rate|malformed-json|incomplete-body|tls-required|unauthenticated|forbidden|body-timeout|presence-off|last-voter|quorum-at-risk|voters-full|foreign-cursor|key-forgotten|url-too-long|unsupported-media-type|policy-declared|quota-exceeded)$/
 
@@ -26,7 +29,10 @@ export interface Request {
   readonly expects?: string
   /** @internal The topics to which the request's body publishes. */
   readonly topics?: readonly string[]
-  /** @internal Called after a failure that the size may have caused. Returns what changes for the next attempts. */
+  /**
+   * @internal Called after a failure, such as a timeout, that a large request or response may have caused. Returns the
+   * fields to override so that the next attempts transfer less.
+   */
   readonly shrink?: (origin: Origin) => Partial<Request>
   /**
    * @internal Set if the body's messages come from separate calls. It is called just before the request fails because
@@ -116,7 +122,8 @@ function isExpected(expects: string | undefined, status: number, text: string | 
   if (expects === '') return status === 204
   if (!expects) return text === '' || json !== undefined
 
-  // A batch has its acknowledgements in `messages`. Some gateways put an empty `messages` into every response.
+  // The response to a batch has `seq` inside its `messages` array. Check the first item, because some gateways add an
+  // empty `messages` array to their own responses.
   const evidence = (expects === 'seq' && Object(json).messages?.[0]) || json
   return expects in Object(evidence)
 }

@@ -2,29 +2,38 @@
 
 // Connections
 
-/** Missed keep-alives after which a stream counts as dead. One may still be in flight. */
+/** A stream counts as dead after this many missed heartbeats. A single missed one may merely be delayed. */
 export const KEEP_ALIVES_MISSED_MAX = 2
 
 /** Average lag of a `Date` header, which omits the milliseconds. */
 export const DATE_ERROR_MS = 500
 
-/** The timeout of the probe for a silent stream. A slower response suggests a slow link, not a buffering proxy. */
+/**
+ * If a new stream sends nothing, the client requests `/livez` with this timeout. A prompt response shows that a proxy
+ * buffers the stream, while a slower one suggests a slow link.
+ */
 export const PROMPT_MS_MAX = 2_000
 
 // Long polling
 
-/** The node sends the two events of a buffering check this far apart. */
+/** To test for a buffering proxy, the client requests two events, which the node sends this far apart. */
 export const CHECK_MS = 2_000
 
-/** A live message that takes this much longer to arrive than the fastest one may have been held back. */
+/** If a live message's latency exceeds the lowest one seen by this much, the client tests for a buffering proxy. */
 export const LATE_MS = 1_000
 
-/** A longer pause between timers shows a blocked event loop. In a background tab, timers fire once a second. */
+/**
+ * If no timer fires for this long, the event loop counts as blocked. The value is above one second, the interval to
+ * which browsers throttle the timers of a background tab.
+ */
 export const BLOCKED_MS = 1_300
 
 // Streams
 
-/** If a token ends this soon after its connection opened, the client reconnects with backoff, to avoid a busy loop. */
+/**
+ * If a token expires or is revoked this soon after its connection opened, the client reconnects with backoff, to avoid
+ * a busy loop.
+ */
 export const SHORT_LIFE_MS = 1_000
 
 /** How long a slow `for await` loop may stall other subscriptions before a warning is logged. */
@@ -32,23 +41,24 @@ export const HELD_BACK_MS_MAX = 3_000
 
 /**
  * The maximum number of streams. Browsers allow six HTTP/1.1 connections to a server, and requests need one too. Two
- * more streams are allowed: a replacement, and one for new subscribers whose start the live stream has already passed.
+ * extra streams may exist briefly: one that is replacing others, and one for new subscribers that would miss messages
+ * if they joined an open stream.
  */
 export const STREAMS_MAX = 3
 
-/** How long streams stay apart if an intermediary rejects them together, for example for the length of the URL. */
+/** How long to wait before merging streams again if a proxy has rejected the merge, for example for its long URL. */
 export const MERGE_PAUSE_MS = 30_000
 
 /**
- * How long a merge may take to connect. The client then closes all live streams but one, because the browser may have
- * no free connection.
+ * How long a stream that merges several others may take to connect. After that, the client closes all but one of the
+ * old streams, because they may be using up the browser's connections.
  */
 export const HANDOVER_MS = 2_000
 
 /** A gap names at most this many topics, and leaves out the others. */
 export const GAP_TOPICS_MAX = 100
 
-/** The same limit for a gap that has `lastMissed`. */
+/** The maximum number of topics that a gap names if the stream was requested with `gaps=detailed`. */
 export const DETAILED_GAP_TOPICS_MAX = 500
 
 /** The maximum number of topics whose list of subscribers is cached. */
@@ -60,8 +70,8 @@ export const UNREAD_MAX = 1_000
 // The start of a subscription
 
 /**
- * Bounds for the margin by which a new stream begins before the call of `subscribe`. A request that takes longer than
- * the margin must be repeated. A long margin replays more of a busy topic, so it shrinks once the round trip is known.
+ * A new stream asks for some history from before the call of `subscribe`, so that nothing is missed while the request
+ * travels. These are the bounds of that margin. The maximum applies until a round trip has been measured.
  */
 export const MARGIN_MS_MIN = 1_000
 export const MARGIN_MS_MAX = 5_000
@@ -69,18 +79,25 @@ export const MARGIN_MS_MAX = 5_000
 /** After skipping this much unwanted history, the client reopens the stream further ahead. */
 export const SKIPPED_CHARS_MAX = 32_000
 
-/** On a link that needs a margin this long, reopening the stream would take longer than skipping its history. */
+/**
+ * If slow round trips require a margin of this length, the client reads through unwanted history, because reopening the
+ * stream further ahead would take longer.
+ */
 export const SLOW_MARGIN_MS = 3_000
 
-/** A stream that begins at most this long before a call counts as beginning at the call. */
+/** A stream that begins at most this long before a call of `subscribe` counts as beginning exactly at the call. */
 export const TOLERANCE_MS = 100
 
 /**
- * After this many connections for one start, the client stops trying for a smaller margin: round trips vary too much.
+ * How many connections a new subscription may use to find a start close to its `subscribe` call. The limit matters with
+ * old nodes that don't send their time, when round trips vary widely.
  */
 export const CONNECTIONS_MAX = 4
 
-/** An estimate of the cluster time allows for a device whose clock runs fast, and a new leader whose clock is behind. */
+/**
+ * Allowances that keep an estimate of the cluster time from being too late: the rate at which the device's clock may
+ * run fast, and how far a new leader's clock may be behind.
+ */
 export const DRIFT_MAX = 0.001
 export const SKEW_MS_MAX = 1_000
 
@@ -100,7 +117,7 @@ export const SMALL_REQUEST_CHARS_MAX = 1_024
 /** The longest `Retry-After` accepted from a proxy. A maintenance page may ask for an hour, and be gone in a minute. */
 export const FOREIGN_RETRY_MS_MAX = 15_000
 
-/** The slowest uplink that a retry allows for: 64 kbit/s. */
+/** The upload speed (64 kbit/s) that is assumed when extending the timeout of a large request that has timed out. */
 export const UPLOAD_CHARS_PER_MS = 8
 
 /** How long the list of nodes counts as fresh while nothing fails. */
@@ -111,27 +128,31 @@ export const WARN_AFTER_MS = 3_000
 
 // New tokens after rejections
 
-/** How long a new token counts against the limits below, unless its request succeeds. */
+/**
+ * A token that was fetched after a rejection is called useless until the retried request succeeds. It counts against
+ * the limits below for this long.
+ */
 export const RENEWAL_WINDOW_MS = 5_000
 
 /**
- * How many useless tokens are fetched for the same request. The second lets an application catch a rejection, grant the
- * permission, and try again.
+ * How many new tokens are fetched for a request that keeps being rejected. With two, an application can catch the first
+ * failure, grant the missing permission, and repeat the request.
  */
 export const USELESS_PER_REQUEST_MAX = 2
 
-/** How many useless tokens are fetched for all requests of one kind, such as all streams or all `POST` requests. */
+/** The limit on new tokens that don't help, for all requests of one kind, such as all streams or all `POST`s. */
 export const USELESS_PER_GROUP_MAX = 4
 
-/**
- * Once a limit on useless tokens is reached, an operation that depends on a new token waits this long for each fetch.
- */
+/** The delay before each token fetch, for operations that may still fetch one after a limit above is reached. */
 export const RENEWAL_THROTTLE_MS = 1_000
 
 /** An operation fails at the latest when this many of its tokens were invalid. */
 export const INVALID_TOKENS_MAX = 4
 
-/** How long a stream keeps asking for a token that hasn't expired. A sign-in library may still be renewing its own. */
+/**
+ * How long a stream keeps calling a `token` function that returns expired tokens. After a device wakes, a sign-in
+ * library may need some seconds to refresh its cached token.
+ */
 export const EXPIRY_GRACE_MS = 15_000
 
 /** How often the backoff doubles while tokens are expired. By default, a valid token is then noticed within 3.2 s. */
@@ -143,10 +164,10 @@ export const RENEW_AFTER = 0.8
 /** The shortest time before a token is renewed. It prevents a busy loop with tokens that are always about to expire. */
 export const RENEW_MS_MIN = 1_000
 
-/** Calls of the application belong to one burst until they pause for this long. */
+/** Publishes, requests and subscriptions that follow each other within this time count as one burst. */
 export const BURST_GAP_MS = 1_000
 
-/** How many calls of a burst try a failing token route at once, since it may have recovered. */
+/** How many calls in a burst may retry a failing `token` function at once, without waiting for the backoff. */
 export const BACKOFF_SKIPS_MAX = 2
 
 // Publishing
@@ -154,12 +175,15 @@ export const BACKOFF_SKIPS_MAX = 2
 /** The maximum size of a batch. The limit is lowered after a timeout. */
 export const BATCH_CHARS_MAX = 200_000
 
-/** After a timeout, the limit is a quarter of the failed batch plus this minimum. Each success raises it by a tenth. */
+/**
+ * After a timeout, the batch size limit becomes a quarter of the failed batch's size plus this minimum. Each success
+ * raises it by a tenth.
+ */
 export const BATCH_CHARS_MIN = 1_000
 export const BATCH_GROWTH = 1.1
 
-/** How long a `latest` value is retried by default. After that it is stale. */
+/** The default retry timeout of a publish with `latest: true`, whose value soon becomes stale. */
 export const LATEST_RETRY_TIMEOUT_MS = 2_000
 
-/** Longest backoff of a `latest` value, which would otherwise be stale before its next attempt. */
+/** The longest backoff of a publish with `latest: true`, so that it can be retried within its short timeout. */
 export const LATEST_BACKOFF_MS_MAX = 500

@@ -26,7 +26,8 @@ export interface Needs {
   /** The `subscribe` topics of the latest token request. */
   asked: readonly string[]
   /**
-   * Whether the last stream with a new topic was rejected, so that the next new topic will probably need a token too.
+   * Whether the broker rejected the current token the last time that a topic was added. If so, the client fetches a
+   * token for the next new topic without waiting for the rejection.
    */
   expectsRejection?: boolean
   /** Records a successful request. */

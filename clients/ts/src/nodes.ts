@@ -37,7 +37,7 @@ export interface Choice {
 
 /**
  * The known nodes, and the choice between them. Takes the less loaded of two random ones: clients with the same
- * information must not all pick the same node. A node that fails is avoided for a while, but never makes anybody wait.
+ * information must not all pick the same node. A node that fails is avoided for a while, unless there is no other.
  * A node reported as down is still tried if the others fail: the report may be wrong, especially from a node that has
  * just started.
  *
@@ -51,7 +51,7 @@ export interface Nodes {
   waitMs(tried: TriedNodes): number
   /** Records a failure. The node is avoided for at least `avoidMs`, and the list of nodes is out of date. */
   failed(node: Node, avoidMs: number): void
-  /** The nodes that have failed and may be back. The caller reports on each with `checked`. */
+  /** Returns the failed nodes that are due for a health check. The caller must pass each result to `checked`. */
   takeDueForCheck(): Node[]
   checked(node: Node, isBack: boolean): void
   /** Records a success. Returns whether the list of nodes is out of date. */
@@ -71,7 +71,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
   let known: Node[] = []
   /** The addresses from the `url` option. */
   let seeds: string[] = []
-  /** The nodes that were started with `--learner`, and are not configured. They may be far away. */
+  /** Discovered nodes that were started with `--learner`. They may be in a distant region, so they are tried last. */
   let lastResorts: Node[] = []
   let isResolved = false
   let resolving: Promise<void> | undefined
@@ -92,7 +92,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       setKnown(seeds)
       isResolved = true
     } catch (error) {
-      // `no-way`: a request can't even be attempted.
+      // The error code `no-way` means that no request could be sent at all.
       throw new UnavailableError('no-way', 'no broker address', error)
     }
   }

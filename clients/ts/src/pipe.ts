@@ -70,7 +70,10 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   const tokens = contextOf(client)?.tokens
   const hasUserChanged = tokens && watchUser(tokens)
   const writer = createWriter(client, topic, {hasUserChanged, signal, append, lingerMs})
-  /** The source's own error. It may be a broker's rejection too, and must not be mistaken for one of this writer. */
+  /**
+   * The error that the source has thrown. A source that calls the broker itself can throw the same error codes as the
+   * writer, so the code alone doesn't show which of them failed.
+   */
   let sourceError: unknown
   let isEmpty = true
 
@@ -103,7 +106,7 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
 
   const release = tokens?.hold()
   try {
-    // An error of `flush` replaces that of `copy`, since it concerns an earlier piece.
+    // If both `copy` and `flush` fail, the error of `flush` is thrown, since it concerns an earlier chunk.
     await copy().finally(() => {
       cancel().catch(() => {})
       return writer.flush()
@@ -120,7 +123,8 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
 
     // If the topic can't be ended now, the broker ends it after its `endAfterSeconds`.
     const refusal = await writer.endAsFailed(causeOf(error)).catch(codeOf)
-    // After `key-forgotten`, or a proxy's rejection of a retry, the conflicting chunks may be this writer's own.
+    // If the broker has forgotten an idempotency key, or a proxy has rejected a retry, a chunk may have been stored
+    // without an acknowledgement. A conflict then doesn't prove that there is another writer.
     const isInDoubt = code === 'key-forgotten' || (error instanceof RefusedError && !error.problem['type'])
     if (isTaken(refusal) && !signal?.aborted && !isInDoubt) return lost()
     // A source that publishes to this topic itself may have noticed first that the topic has ended.

@@ -17,9 +17,9 @@ export interface Situation {
    * reachable.
    */
   readonly probes: readonly boolean[]
-  /** How many earlier rejections of this request a probe has confirmed. */
+  /** How often a proxy has rejected this request although a probe right afterwards reached the broker. */
   readonly rejections: number
-  /** The time since the first confirmed rejection. If it is omitted, only the number of rejections counts. */
+  /** The time since the first of the `rejections`. If it is omitted, only the number of rejections counts. */
   readonly rejectedMs?: number
 }
 
@@ -32,11 +32,12 @@ export interface Decision {
   readonly newToken?: boolean
 }
 
-/** Quota errors whose status suggests a retry, although something has to be deleted first. */
+/** The codes of exhausted quotas. Their HTTP status looks temporary, but retries fail until something is deleted. */
 export const QUOTA_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
 
 /**
- * A request fails after this many confirmed rejections. An error that CORS hides may be a mere 502, so it gets more.
+ * A request fails once a proxy has rejected it this often while other requests reach the broker. The second limit
+ * applies if CORS hides the status. It is higher, because the hidden error may be a temporary 502.
  */
 const REJECTIONS_MAX = 3
 const UNREADABLE_ERRORS_MAX = 5
@@ -52,7 +53,8 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   const splitOrFail: Decision = {action: kind === 'batch' ? 'split' : 'fail'}
   const renewOrFail: Decision = {action: newToken ? 'renew' : 'fail'}
 
-  // The address is not at fault for a user's rate limit, a stream that the node has ended, or a missing token.
+  // Fail over to another node, unless this one isn't at fault: the user is rate-limited, the stream has ended normally,
+  // or the client couldn't send the request (`no-way`).
   const failover = status !== 429 && code !== 'ended' && code !== 'no-way'
   const retry: Decision = {action: 'retry', failover, newToken}
 
@@ -71,8 +73,8 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   // A proxy has rejected the request. A probe shows whether it rejects all requests, or only this one.
   if (!probes.length) return {action: 'probe'}
   if (probes.includes(false)) {
-    // A page may have loaded while the proxy was being deployed. Its stream keeps trying, since nobody would restart
-    // it.
+    // The proxy rejects all requests, as it may during a deployment. A browser's stream keeps trying even if it has
+    // never reached the broker, or the page would stay without updates until it is reloaded.
     const isPageWaiting = isBrowser && kind === 'stream' && status !== 403
     return hasMetBroker || isUnreadable || isPageWaiting ? retry : renewOrFail
   }
@@ -83,7 +85,8 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
     const isLast = isUnreadable
       ? kind === 'publish' && rejections + 1 >= UNREADABLE_ERRORS_MAX && rejectedMs >= UNREADABLE_MS_MIN
       : rejections + 1 >= REJECTIONS_MAX
-    // A balancer may alternate between a router that works and one that doesn't, so one probe is not enough.
+    // Probe twice before giving up. Behind a load balancer, the request may have hit a broken proxy while the first
+    // probe happened to hit a working one.
     if (isLast && probes.length < 2) return {action: 'probe'}
     if (isLast) return {action: isUnreadable ? 'abandon' : 'fail'}
   }

@@ -16,10 +16,10 @@ export interface Buffering {
 }
 
 /**
- * As {@link connect}, but the connection is a series of polls if the client polls. It closes itself when a check shows
- * that it has the wrong transport. Delays only prompt a check, so a stream that works causes no further request.
+ * Like {@link connect}, but uses a series of long polls if the client is in polling mode. While polling, or if events
+ * are late, it tests for a buffering proxy, and closes the connection if the client has to switch modes.
  *
- * @param signal Ends a check, which may take longer than the connection lasts.
+ * @param signal Aborts the test for a buffering proxy, which may outlast the connection.
  */
 export function streamOrPoll(
   context: Context,
@@ -47,7 +47,7 @@ export function streamOrPoll(
     connection.close()
   }
 
-  /** Runs a buffering check if one is due, and closes the connection if it has the wrong transport. */
+  /** Tests for a buffering proxy if due, and closes the connection if it must switch between streaming and polling. */
   const reconsider = async (): Promise<void> => {
     if (canSwitch && !isClosed && clock.now() >= buffering.notBefore) {
       buffering.notBefore = Infinity
@@ -57,7 +57,7 @@ export function streamOrPoll(
     if (buffering.isPolling !== isPolling) close()
   }
 
-  /** Reconsiders the transport while `repl.ready` or a heartbeat is overdue. */
+  /** Tests for a buffering proxy whenever the `repl.ready` event or a heartbeat is overdue. */
   const watchSilence = (): void => {
     const leftMs = (isReady ? 1.2 * keepAliveMs : timeoutMs / 5) - connection.idleMs()
     if (leftMs <= 0) void reconsider()
@@ -125,7 +125,8 @@ async function checkBuffering(
   const arrivals: number[] = []
   let cancelTimer: (() => void) | undefined
 
-  // A blocked event loop also makes the events arrive together, so the wait is measured from the last blockage.
+  // When the wait for the events began. It restarts after the event loop was blocked, because that also delays events,
+  // and would be mistaken for a buffering proxy.
   let waitingSince = clock.now()
   let tickedAt = waitingSince
   /** Notices a blocked event loop, and returns the time. */
@@ -151,7 +152,8 @@ async function checkBuffering(
     return true
   }
 
-  // The events also arrive together if every response is slow to start. Only with buffering is a short request faster.
+  // The events arrived together, either because a proxy buffered them or because all responses are slow. Time a short
+  // request to find out: it is much faster only in the first case.
   const probe = send(context, url, token, {path: '/livez', signal})
   const hasResponded = await probe.catch((error?: UnavailableError) => error?.status)
   if (hasResponded) {

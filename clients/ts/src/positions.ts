@@ -2,25 +2,25 @@ import {isAfter, type Cursor} from './cursor.js'
 import {cursorOf, type Subscriber} from './subscriber.js'
 
 /**
- * The subscribers of a stream, and how far each has got. Those that are up to date are *settled*: they share one
- * position, so that a new connection doesn't have to visit them.
+ * The subscribers of a stream, and how far each has got. Subscribers that are up to date are *settled*: they share one
+ * position object, so a reconnect updates one object instead of each subscriber.
  */
 export interface Positions {
   /** Everything up to here has been dispatched. */
   cursor: Cursor | undefined
   readonly all: ReadonlySet<Subscriber>
-  /** The subscribers that wait for `repl.ready`, or have a position of their own. */
+  /** The subscribers whose position is tracked individually, because they are catching up or differ from the rest. */
   readonly unsettled: ReadonlySet<Subscriber>
   add(subscriber: Subscriber): void
-  /** Removes a subscriber, which takes its position with it. */
+  /** Removes a subscriber. It keeps a copy of its position, from which it can resume on another stream. */
   delete(subscriber: Subscriber): void
-  /** Gives a subscriber a position of its own. */
+  /** Copies the shared position into a subscriber, and tracks that subscriber individually from now on. */
   unsettle(subscriber: Subscriber): void
-  /** Settles a subscriber when the stream is at `id`, unless its position differs from that of the settled ones. */
+  /** Lets a subscriber use the shared position, if its own is the same. `id` is the stream's current cursor. */
   settle(subscriber: Subscriber, id: Cursor): void
-  /** Moves the settled subscribers to an event. Returns `false` if an earlier connection has brought them that far. */
+  /** Records an event's arrival. Returns `false` if it is a duplicate for the subscribers with the shared position. */
   reach(id: Cursor): boolean
-  /** Moves the cursor that the settled subscribers show to the application. */
+  /** Advances the shared cursor, which the application reads as `subscription.cursor`. */
   pass(id: Cursor): void
   /** The cursors from which the subscribers have to resume. */
   cursors(): (Cursor | undefined)[]
@@ -33,7 +33,7 @@ export function createPositions(): Positions {
   const unsettled = new Set<Subscriber>()
   const shared: Pick<Subscriber, 'cursor' | 'after'> = {cursor: undefined, after: undefined}
 
-  /** The position of the settled subscribers, if there are any, and those of all others. */
+  /** Every position in use: the one that up-to-date subscribers share, and the individual ones of the rest. */
   const distinct = (): (typeof shared)[] => (all.size > unsettled.size ? [shared, ...unsettled] : [...unsettled])
 
   const positions: Positions = {

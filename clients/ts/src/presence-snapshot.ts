@@ -49,7 +49,7 @@ export interface PresenceSnapshots {
   list(topic: string): PresenceSnapshot | undefined
 }
 
-/** The member lists that a connection starts with, in the order of its watched topics. */
+/** The member lists carried over from the previous connection: one entry for each watched topic, in order. */
 export type KeptLists = readonly (PresenceSnapshot | undefined)[]
 
 export function createPresenceSnapshots(kept: KeptLists = []): PresenceSnapshots {

@@ -119,7 +119,8 @@ export function watchUsers(
       if (isOutdated(snapshot, before)) return
 
       seen.set(user, snapshot)
-      // Each connection repeats the status. A higher version proves no change, since all users share the counter.
+      // The broker resends the status after each reconnect, so report only real changes. The version can't show those,
+      // because it also increases when any other user's presence changes.
       if (before?.online !== online || before.since !== since) handler({user, online, ...(since && {since})})
     },
   })

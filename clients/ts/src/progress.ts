@@ -77,7 +77,7 @@ const FAILURE_REASONS: readonly unknown[] = [
   'UNEXPECTED_TOOL_CALL',
 ]
 
-/** What the AI SDK may send between `start` and its first step. */
+/** The event types that Vercel's AI SDK may send between its `start` and `start-step` events. */
 const BEFORE_STEP = /^(data|message|reasoning|source|text|tool)-|^file$/
 
 /** The AI SDK's part types that carry the model's output, and so show that it has recovered from an error. */
@@ -92,7 +92,10 @@ export function createProgress(): Progress {
   let isProvider = false
   /** Whether a response or a step has begun, and has not finished. */
   let isOpen = false
-  /** Whether the AI SDK's `start` was seen. An unknown event resets this, since applications also use that name. */
+  /**
+   * Whether the AI SDK has sent `start`, but no step yet. Any unexpected event resets the flag, because the `start` may
+   * then have been an application's own event.
+   */
   let hasStarted = false
   /** An error event of an unknown source. It is held back until the next event shows whether the source continues. */
   let heldError: Piece | undefined
@@ -103,7 +106,7 @@ export function createProgress(): Progress {
   const finished = new Set<unknown>()
 
   const followChoice = ({index = 0, finish_reason: reason, delta}: Choice): void => {
-    // Some providers send an empty chunk after the last one.
+    // Only new content reopens a finished choice, since some providers send an empty chunk after the finish reason.
     if (reason) finished.add(index)
     else if (delta?.content || delta?.tool_calls) finished.delete(index)
     if (finished.has(index)) unfinished.delete(index)
@@ -196,7 +199,7 @@ function reasonsOf(type: string, members: Members, choices: readonly Choice[]): 
 
 /** Returns OpenAI's choices, or Gemini's candidates converted to the same shape. */
 function choicesOf(members: Members): Choice[] {
-  // Azure opens an answer with a chunk that has neither a choice nor a model.
+  // Azure begins a response with a chunk that has no choice and no model. Count it as one unfinished choice.
   if (members.model === '' && members.choices?.length === 0) return [{}]
 
   const choices = objectsOf(members.choices)

@@ -151,7 +151,8 @@ export function createPublisherQueue(
         if (hadBothUsers && !stopOnFailure) return post(batch)
       }
 
-      // An application's own `Client` doesn't call `onContentRejected`, so the error has to show when to split.
+      // Split the batch if one of its messages, or its size, was rejected. The built-in client requests that through
+      // `onContentRejected`, but an application's own implementation of `Client` only throws.
       if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
       throw error
     }

@@ -18,7 +18,7 @@ interface Publish extends Outgoing {
   /** The only user as whom the message may be sent. It is set if the message was queued behind others. */
   user?: string | undefined
   hasUserChanged(): boolean
-  /** The result of a newer `latest` value, which replaces this one instead of a retry. */
+  /** The result of a newer publish with `latest: true`. If set, this message isn't retried, and shares that result. */
   successor?: Promise<Acknowledgement>
 }
 
@@ -30,7 +30,7 @@ interface Destination {
   readonly latest: Set<Publish & Line>
   /** The last backoff, and its cause. */
   wait?: {readonly endsAt: number; readonly error: UnavailableError}
-  /** The end of the last wait that a rate limit has asked for. The default retry timeout begins anew then. */
+  /** When the last `Retry-After` of a 429 response expires. The default retry timeout is counted again from then. */
   notBefore?: number
 }
 

@@ -26,13 +26,13 @@ export interface Line {
   reject(error: unknown): void
 }
 
-/** Lines that are sent together, unless a request with all of them times out or is rejected. */
+/** Queued messages that are sent in one request. They are split up if that request times out or is rejected. */
 export interface Batch<Entry> {
-  /** The lines that are neither acknowledged nor have failed. */
+  /** The messages of the batch that are still waiting for their result. */
   readonly open: ReadonlySet<Entry & Line>
   /** Options for the request. Its signal aborts when no line is left. */
   readonly request: Partial<Request>
-  /** Returns the headers and body for an attempt, with as many of the open lines as fit. */
+  /** Returns the headers and body for an attempt, with as many of the `open` messages as fit. */
   content(): Partial<Request>
   /** Requests that the batch be sent again in two halves if `post` fails. */
   split(): void
@@ -42,16 +42,16 @@ export interface QueueOptions<Entry> {
   /** Sends a batch until a node responds. */
   post(batch: Batch<Entry>): Promise<ApiResponse>
   readonly batchMax?: number
-  /** Waits for more lines before the first batch. */
+  /** Waits for more messages before the first batch. */
   linger?(): Promise<unknown>
-  /** Called before lines fail because the broker hasn't stored them. */
+  /** Called when a request has failed for good, before its messages are rejected. */
   onError?(error: unknown): void
   onIdle(): void
 }
 
 /**
- * The publishes to one topic, stored in the order of the calls. One request is in flight, and lines that wait for it
- * form the next batch. If a line fails, so does an `end` that waits behind it.
+ * The publishes to one topic, stored in the order of the calls. One request is in flight, and the messages that wait
+ * for it form the next batch. If a message fails, so does a final message (`end: true`) queued behind it.
  */
 export interface Queue<Entry> {
   readonly lines: ReadonlySet<Entry & Line>
@@ -66,10 +66,13 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
   let count = 0
   let charsMax = BATCH_CHARS_MAX
   let sending: Promise<void> | undefined
-  /** Tells the batch in flight that a line has its result. */
+  /** Tells the batch in flight that a message was acknowledged or has failed, so that it isn't sent again. */
   let onSettled: ((line: Entry & Line) => void) | undefined
 
-  /** Takes the first lines that fit a request. A final message is sent alone, since it may need another permission. */
+  /**
+   * Takes the first messages that fit into one request. A final message is sent alone, since ending a topic may need a
+   * permission that the other messages don't.
+   */
   const take = (candidates: Iterable<Entry & Line>): (Entry & Line)[] => {
     const batch: (Entry & Line)[] = []
     let chars = 0
@@ -95,7 +98,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       if (wasOpen && open.size === 0) abort.abort()
     }
 
-    /** The lines of the latest attempt. */
+    /** The messages that the latest attempt has sent. */
     let sent: (Entry & Line)[]
     const content = (): Partial<Request> => {
       sent = take(open)
@@ -207,7 +210,8 @@ function encode(batch: readonly Outgoing[]): Partial<Request> {
   if (!first) throw new ReplError('closed', 'no messages')
 
   const {json, key = ''} = first
-  // Only a simple key is sent as a header, which would lose quotes and spaces, and can't hold every character.
+  // A single message's idempotency key goes into a header if it has only safe characters. Other keys go into the body,
+  // because a header doesn't preserve quotes, spaces or arbitrary Unicode.
   const hasHeader = !second && /^[\w-]+$/.test(key)
   const body = hasHeader ? json : batch.map(withKey).join('\n')
   return {

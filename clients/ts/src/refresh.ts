@@ -25,11 +25,12 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   tokens.session = {}
   tokens.presumedUser = undefined
   tokens.retryAt = 0
-  // The limits on useless tokens start again, since the permissions or the user have changed.
+  // Reset the rate limits on token fetches: a new token may help now, even if earlier ones were rejected.
   renewals.clear()
   tokens.discard('expiring')
 
-  // Assume another user if there will be no tokens to compare: the client is idle, or knows no `sub` claim.
+  // A change of user is normally detected by comparing the `sub` claims of the old and the new token. Assume a change
+  // if that is impossible, because the client is idle and fetches no token, or knows no `sub`.
   if (isIdle || !tokens.user) tokens.notify('user')
   tokens.notify('refresh')
   if (isIdle) return

@@ -13,8 +13,8 @@ import {forbiddenName, isAboutToken} from './policy.js'
 import {sleep} from './signal.js'
 
 /**
- * A token that was fetched after a rejection, and whose request has not succeeded yet. It counts as useless from the
- * start, since the request may be aborted before it is rejected again. `group` is the request's method, `stream` or
+ * A token that was fetched after a rejection, and whose request has not succeeded yet. It counts against the limits on
+ * token fetches at once, so that aborted requests count too. `group` is the request's method, `stream` or
  * `invalid-token`.
  */
 export interface UselessRenewal {
@@ -61,16 +61,16 @@ export function createRenewal(
   {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
   const {generation} = tokens
-  /** Whether a fetch for the last failure would exceed a limit. */
+  /** Whether fetching a token after the latest rejection would exceed a rate limit on token fetches. */
   let isLimited = false
-  /** Whether a limit is reached and the rejected token is still the current one, so that only a fetch could help. */
+  /** Whether token fetches are rate-limited, and no other operation has replaced the rejected token either. */
   let isPaused = false
-  /** How many more tokens are tried if each is invalid. The last one is fetched for this operation. */
+  /** How many more tokens this operation may try while the broker rejects them as invalid. */
   let tokensLeft = INVALID_TOKENS_MAX
-  /** The record that counts against the limits if a token is fetched for the last failure. */
+  /** The entry to add to `renewals`, the rate limit's log, if a token is fetched after the latest rejection. */
   let next: UselessRenewal
   const counted: UselessRenewal[] = []
-  /** How often the operation has waited for a token that hasn't expired, and when it gives up. */
+  /** How often the operation has backed off because the `token` function returned an expired token. */
   let expiryWaits = 0
   let graceEndsAt = 0
 
@@ -100,14 +100,15 @@ export function createRenewal(
       isPaused = tokens.has(token) && isLimited
 
       if (isInvalid) {
-        // A newer token that the client already has may be invalid too. Only a token fetched now is the last attempt.
+        // If the rejected token is still the current one, allow one last attempt with a freshly fetched token. If
+        // another operation has already replaced it, the replacement may have expired too, so more attempts remain.
         tokensLeft--
         if (tokensLeft > 0 && tokens.has(token)) tokensLeft = 1
         return tokensLeft > 0 && !isPaused
       }
 
-      // Two cases wait for a token despite the limits: a forbidden subscription, which would end permanently, and a
-      // request with `tokenFor`, where the first rejection of each topic is expected.
+      // In two cases, the rate limit only delays the fetch instead of failing the operation. A forbidden subscription
+      // would otherwise end permanently. And with `tokenFor`, it is normal that a new topic is rejected once.
       const isForbiddenStream = problem && method === 'stream' && forbiddenName(problem)
       const isExpected = problem && needs && !isRepeated
       const mustWait = isForbiddenStream || isExpected
@@ -124,7 +125,8 @@ export function createRenewal(
       }
 
       tokens.invalidate(token)
-      // A scheduled renewal may have replaced the token with one that was requested before this operation.
+      // Only a token that was requested after this operation began is sure to have the latest permissions. If the
+      // replacement was requested earlier, the operation may fetch another.
       isRenewed = tokens.currentGeneration > generation
     },
     renew() {

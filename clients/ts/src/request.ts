@@ -34,16 +34,22 @@ export function request(
   const {signal, method, path} = init
 
   const [ageMs, earlierSender] = origin ?? [stopwatch(clock)]
-  /** The time spent waiting for rate limits while no attempt could have taken effect yet. */
+  /** The time spent waiting after 429 responses, counted only while every attempt so far was rejected with 429. */
   let limitedMs = 0
-  /** For how long the response to the first attempt was arriving. On a slow link, that may outlast the retry timeout. */
+  /**
+   * How long the first attempt ran until its last received byte. This time doesn't count against the retry timeout,
+   * which a slow download could otherwise use up before any retry.
+   */
   let receivingMs = 0
   /** Whether an earlier attempt may have taken effect. */
   let isInDoubt = !!origin
   const sentMs = (): number => Math.max(0, Math.ceil(ageMs() - limitedMs))
 
   const isPublish = method === 'POST' && /^\/(topics\/|messages)/.test(path)
-  /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
+  /**
+   * The path for retries. A publish includes its age, so that the node can reject a retry that is too old to be
+   * recognized as a duplicate.
+   */
   const retryPath = (): string => {
     if (!isPublish) return init.path
     return `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs()}`
@@ -53,8 +59,8 @@ export function request(
   const waitMs = (ms: number, error: UnavailableError): number => {
     if (custom) return custom.waitMs(ms, error)
 
-    // A publisher's default timeout exists only because the broker forgets idempotency keys. A rate-limited attempt
-    // stores no key, so that wait doesn't count.
+    // The default timeout of a publish ends its retries before the broker forgets the idempotency key. An attempt that
+    // was rejected with 429 stores no key, so the wait after it doesn't count against that timeout.
     const hasDefaultTimeout = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
     const exemptMs = receivingMs + (hasDefaultTimeout ? limitedMs : 0)
     if (ageMs() + ms - exemptMs > retryTimeoutMs) throw error
@@ -99,7 +105,8 @@ export function request(
         return response
       } catch (error) {
         const {code, status, response} = error as UnavailableError
-        // A proxy or a node may give up on a slow upload first, and a long download is likelier to break.
+        // These failures suggest too much data for the link: the client's timeout, a server's timeout during the upload
+        // (408), or a broken connection during a GET (no `method`).
         const mayBeTooLarge = code === 'timeout' || status === 408 || (code === 'unreachable' && !method)
         if (mayBeTooLarge) {
           timeouts++

@@ -25,7 +25,7 @@ const HEADERS = {
 /** The heartbeat interval. `Bun.serve` closes a response after 10 s of silence, which it measures in steps of 4 s. */
 const HEARTBEAT_MS = 5_000
 
-/** How long a topic may stay empty before `watchForWriter` opens its extra connection. */
+/** If a topic has no message after this long, a second connection watches whether its publisher ever starts. */
 const WRITER_WAIT_MS = 1_000
 
 /** Options of {@link response}. */
@@ -118,8 +118,8 @@ export async function response(
 }
 
 /**
- * Writes a topic's messages up to the final one. It reads whole messages, not `format=raw`: there the end of a
- * connection means the end of the topic, and some proxies turn a broken connection into one that ends.
+ * Writes a topic's messages up to the final one. It doesn't request `format=raw`, which signals the topic's end only by
+ * ending the response, because some proxies make a broken connection look the same.
  */
 async function copy(context: Context, topic: string, patienceMs: number, output: Output): Promise<void> {
   const {write, format, signal} = output
@@ -207,7 +207,7 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
     for (;;) {
       await retry(context, {attempt, pause, signal})
       if (hasEnded) return
-      // The token has ended or changed. A short wait prevents a busy loop if the next token ends at once too.
+      // The token has expired, or was revoked or replaced. Wait briefly, to avoid a busy loop if that keeps happening.
       await sleep(clock, backoffMs(0), signal)
     }
   } finally {

@@ -20,14 +20,14 @@ export function asHook<T>(subscribe: () => T): T {
 }
 
 /**
- * A page may take the state `denied` to mean that its subscriptions have ended, and subscribe again. After a gateway's
- * denial they are still trying, so it would handle each message twice. This ends a subscription from before the denial
- * once the page has subscribed to all of its topics again. It sees only the subscriptions of its own tab.
+ * Prevents duplicate subscriptions after the state `denied`. If a gateway has caused that state, the subscriptions keep
+ * retrying, but the page may assume that they have ended, and subscribe again. This wrapper ends an old subscription
+ * once new ones in the same tab cover all of its topics.
  */
 export function withResubscription(transport: Transport, states: StateStore): Pick<Transport, 'add' | 'remove'> {
   const subscribers = new Set<Subscriber>()
   let lastDenial: StateStore['denial']
-  /** The subscriptions that were made since the last denial. */
+  /** The subscriptions that were made since the state last became `denied`. */
   let sinceDenial = createRoutes()
 
   const remove = (subscriber: Subscriber): void => {

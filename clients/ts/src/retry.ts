@@ -8,7 +8,7 @@ import {decide, isAboutToken, isExpiry, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
-/** What the probe has found out about the last failure. */
+/** What is known about the cause of the last failure, mostly from a test request (probe) to the same address. */
 export interface Diagnosis {
   readonly url: string
   /** The gateway's rejection, if it answers all requests with 401 or 403 although the `token` function works. */
@@ -29,7 +29,7 @@ export interface Operation<T> extends RenewalOptions {
   nextNodes?(): readonly string[]
   /** The kind of request that the last attempt has sent. Streams don't have this method. */
   kind?(): RequestKind
-  /** Called before giving up, if the content is the cause: a batch is to be split, or its one message is abandoned. */
+  /** Called before the operation fails because of its body, so that the caller can split a batch and try the halves. */
   onContentRejected?(error: UnavailableError): void
 }
 
@@ -50,7 +50,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
 
   /** The addresses that have failed this operation, and when it may return to each. */
   const tried = new Map<string, number>()
-  /** The rejections of this operation after which a probe did reach the broker. */
+  /** The rejections that were specific to this operation: a test request right afterwards did reach the broker. */
   let confirmed: {url: string; status: number | undefined; at: number}[] = []
   let failures = 0
   /** Whether the token fetch after a gateway's last rejection has failed. */
@@ -93,7 +93,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
 
     // The application's `url` or `token` has failed, so nothing was sent.
     if (!node) {
-      // All operations follow the backoff of the token route, so that they share its next fetch.
+      // If the `token` function is in backoff, wait until that ends, so that all operations share one fetch.
       const tokenWaitMs = tokens.retryAt - clock.now()
       await pause(tokenWaitMs > 0 ? tokenWaitMs : backoffMs(failures++), error)
       continue
@@ -114,8 +114,9 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       rejectedMs: sameStatus[0] ? clock.now() - sameStatus[0].at : 0,
     }
 
-    // The probe is not a health check, because gateways often let those pass without credentials. An error that CORS
-    // hides may be a rate limit on streams only, so streams then probe `/sse`, where the broker responds with a 400.
+    // The probe tests whether other requests reach the broker. It uses `/cursor`, because gateways often exempt health
+    // checks from authentication. If CORS hides a stream's error, it uses `/sse`, since a rate limit may apply to that
+    // path only. The broker's 400 for the missing topic then counts as reaching it.
     const probePath = !isRequest && situation.isUnreadable ? '/sse' : '/cursor'
     const probe = {path: probePath, expects: 'cursor', cache: 'no-store', signal}
     let decision = decide(error, situation)
@@ -142,7 +143,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       const {generation} = tokens
       await pause(expiryWaitMs, unavailable('no-way', '`token`', refusal), {url, expiry: refusal})
       throwIfAborted(signal)
-      // Streams that wait at the same time share a fetch.
+      // Drop the expired token, unless another stream has already requested a new one during the wait.
       if (tokens.generation === generation) tokens.invalidate(token)
       continue
     }
@@ -154,9 +155,9 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     if (isConfirmed) confirmed.push({url, status, at: clock.now()})
     else confirmed = confirmed.filter((rejection) => rejection.url !== url)
 
-    // Another try at a silent address costs a whole timeout, so it is avoided for as long.
+    // A node that has timed out is avoided for the length of a timeout, since trying it again could waste that long.
     if (failover) nodes.failed(node, code === 'timeout' ? timeoutMs : 0)
-    // A rate limit applies to the user, whatever the address.
+    // A rate limit applies to the user on all nodes, so a 429 is no reason to prefer another node.
     const isLimited = status === 429
     if (!isLimited) tried.set(url, clock.now() + retryMs)
 

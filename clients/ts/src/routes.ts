@@ -11,7 +11,7 @@ export interface Routes extends Iterable<Subscriber> {
   size(): number
   /** The subscribers of a topic, in the order in which they were added. */
   of(topic: string): readonly Subscriber[]
-  /** The subscribers that have this name in one list of their selection. */
+  /** The subscribers whose selection has `name` in the given list, such as a topic in `topics` or an id in `users`. */
   naming(list: keyof Selection, name: string): Iterable<Subscriber>
   /** The union of the subscribers' selections. */
   selection(): Selection

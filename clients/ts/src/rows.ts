@@ -6,11 +6,12 @@ import type {Message} from './message.js'
 import {abortable, onAbort} from './signal.js'
 import {report, runCallback} from './subscriber.js'
 
-/** How long the first load waits for the subscription. If that is rejected in time, nothing is loaded. */
+/** How long the first load waits for the subscription to open. A quick rejection then saves a needless load. */
 const BROKER_WAIT_MS = 200
 
 /**
- * A subscription that takes this long to open suggests an outage, during which the backend may have dropped changes.
+ * If the subscription takes longer than this to open, the rows are loaded again. The broker may have been down, so the
+ * backend may have failed to publish changes.
  */
 const SILENCE_MS_MAX = 3_000
 
@@ -100,7 +101,7 @@ export function watchRows<Row>(
   const changes = new Map<string, Change<Row>>()
   /** Whether changes may have been missed since the last load began. */
   let isStale = false
-  /** The value of `states.retries` when the last load began. */
+  /** The client's count of reconnection attempts when the last load began. A higher count reveals an outage since. */
   let retriesAtLoad: number | undefined
   /** Whether a restored broker is replaying its history, which may be older than the database. */
   let isReplaying = false
@@ -218,8 +219,9 @@ export function watchRows<Row>(
   /** Cancels the list's only timer: the wait for the first load, a load's timeout, or the backoff. */
   let cancelTimer = clock.after(BROKER_WAIT_MS, invalidate)
 
-  // The subscription starts at this call, so a load that began before it was ready has missed no message. But if there
-  // was an outage since, the backend may have failed to publish its changes.
+  // Once the subscription is ready, load the rows unless a load has already begun. That load has missed no change,
+  // since the subscription covers everything since `subscribe` was called. Repeat it only after signs of an outage,
+  // during which the backend may have failed to publish.
   const waitedMs = stopwatch(clock)
   subscription.ready.then(() => {
     if (retriesAtLoad !== states.retries || waitedMs() > SILENCE_MS_MAX) invalidate()
@@ -231,7 +233,7 @@ function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {
   try {
     return value !== null && exactKey(value, key) !== undefined
   } catch {
-    // If `key` throws for the rows too, the load reports it.
+    // The value is not a row. If `key` itself is broken, it also throws during the load, which reports the error.
     return false
   }
 }
@@ -240,7 +242,8 @@ function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {
 function exactKey<Row>(row: Row, key: (row: Row) => unknown): unknown {
   const id = key(row)
   const members = Object.values(Object(row))
-  // A row may have its id twice, as text and as a number.
+  // If the key equals a field of the row, check only the key: the row may also hold a harmless, rounded copy of a
+  // string id. A computed key may contain any field, so check them all.
   const sources = members.includes(id) ? [id] : [id, ...members]
   if (sources.some((value) => isRoundedIn(String(id), value))) {
     throw new RangeError(`the id ${id} may be rounded: load and publish ids beyond 2^53 as text`)

@@ -25,7 +25,8 @@ let streams = 0
 let client: {close(): void} | undefined
 
 /**
- * Runs a stream so that it can't hold up other requests. `run` gets options for `fetch`.
+ * Runs a stream without exhausting Bun's or Deno's limit on concurrent requests, which would block publishes. `run`
+ * gets extra options to pass to `fetch`.
  *
  * @throws {UnavailableError} The runtime allows no more concurrent requests.
  */

@@ -39,8 +39,8 @@ export function hasController(values: Values): boolean {
 }
 
 /**
- * Closes the connection of an SDK's stream. The iterator's `return` waits for the next value, and Ollama's never closes
- * it.
+ * Closes the connection of an SDK's stream. Calling the iterator's `return` isn't enough: it takes effect only after
+ * the next value, and in Ollama's SDK it leaves the connection open.
  */
 export function abort(values: Values): void {
   if (hasController(values)) values.controller?.abort()
@@ -48,19 +48,21 @@ export function abort(values: Values): void {
 }
 
 /**
- * Returns the properties of a value that show the response's progress. An application's own iterable has none, because
- * it may pass on only some of a provider's events.
+ * Returns the properties of a value that show whether the LLM response has finished or failed. It returns none for an
+ * application's own iterable, which may filter out the provider's final event and so look truncated.
  */
 export function interpret(values: Values, first: Members, value: Members): Members {
   const isWebStream = 'getReader' in values
-  // The AI SDK and Google give each stream an iterator of its own. An application's generator inherits one.
+  // The streams of the AI SDK and of Google's SDK have `Symbol.asyncIterator` as an own property. That tells them from
+  // an application's generator, which inherits it.
   const hasIterator = Object.hasOwn(values, Symbol.asyncIterator)
   const isOfGoogle = isWebStream ? first.event_type === 'interaction.created' : hasIterator && 'functionCalls' in first
   if (isOfGoogle || hasController(values)) return value
   if (!isWebStream) return {}
 
   const {type, errorText, error, finishReason} = value
-  // The AI SDK also streams parsed objects of the application, whose properties mean nothing here.
+  // Trust `type` only if the stream begins like the AI SDK's event stream. The SDK can also stream objects of the
+  // application's own schema, where `type` may mean anything.
   const isPartStream = hasIterator && (first.type === 'start' || first.type === 'start-step')
   if (isPartStream) return {type, finishReason, errorText: errorText ?? error?.message ?? error}
 
@@ -86,7 +88,7 @@ export function hasDroppedEvents({ended, currentMessage, currentChatCompletionSn
   return !!(ended || currentMessage || currentChatCompletionSnapshot)
 }
 
-/** Whether OpenAI's `responses.stream()` has lost its first events, which only the first yielded event shows. */
+/** Whether OpenAI's `responses.stream()` was read too late, so that its first event isn't `response.created`. */
 export function beginsLate(values: Values, {type}: Members): boolean {
   return 'finalResponse' in values && type !== 'response.created'
 }
@@ -108,8 +110,9 @@ export function withoutLaterContent(values: Values, event: unknown): unknown {
 }
 
 /**
- * Whether a response may end with this value, since SDKs don't yield `[DONE]`. That holds for a step of the AI SDK
- * (`sendFinish: false`), OpenAI's usage, and a chunk that has no `finish_reason`, not even `null`.
+ * Whether a complete response may end with this value. SDKs hide the end marker `[DONE]`, so the last value has to show
+ * it. The possible last values are the AI SDK's `finish-step` (last with `sendFinish: false`), OpenAI's chunk with
+ * token usage, and a chunk from a provider that omits `finish_reason` altogether.
  */
 export function mayBeLast({type, choices, usage}: Members): boolean {
   if (!Array.isArray(choices)) return type === 'finish-step'

@@ -24,16 +24,21 @@ export type StartPosition =
   | {readonly after: Cursor}
   | {
       readonly last: number
-      /** @internal Set if only the last messages are kept, so that newer ones may replace them while the stream opens. */
+      /**
+       * @internal Set if the caller keeps only the newest `last` messages, as the React hooks do. It then doesn't need
+       * every message that is published while the stream opens.
+       */
       readonly isWindow?: boolean
     }
   | {
       readonly since: Date
-      /** @internal Set if the subscription shares a stream only with those of the same group. */
+      /**
+       * @internal If set, the subscription starts on a shared stream only with others that have the same `group` value.
+       */
       readonly group?: number
     }
 
-/** The members that any kind of start position may have. */
+/** The properties that any kind of start position may have. */
 interface StartFields {
   readonly after?: Cursor
   readonly last?: number
@@ -42,7 +47,7 @@ interface StartFields {
   readonly group?: number
 }
 
-/** The members of a start position. `now` and `earliest` have none. */
+/** The properties of a start position. `now` and `earliest` have none. */
 export function fieldsOf(from: StartPosition): StartFields {
   return Object(from) as StartFields
 }

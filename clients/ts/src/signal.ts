@@ -53,7 +53,7 @@ export function onAbort(signal: AbortSignal | undefined, listener: Listener): ()
   }
 }
 
-/** In Cloudflare Workers with an older compatibility date, a listener's `this` is not the signal. */
+/** Calls a signal's listeners. It uses `target`, because `this` is not the signal in older Cloudflare Workers. */
 function callListeners({target}: Event): void {
   listenersOf.get(target as AbortSignal)?.forEach((listener) => listener(reasonOf(target as AbortSignal)))
 }

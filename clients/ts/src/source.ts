@@ -23,7 +23,7 @@ const FIELD = /^[\w-]+[:\n]/
 /** Recognizes Ollama's native API, which sends lines of JSON with a `done` property instead of events. */
 const OLLAMA_LINE = /"done":\s*(true|false)/
 
-/** Reads a `Response` or an async iterable, or a promise of one. Anything else fails at the first piece. */
+/** Reads a `Response` or an async iterable, or a promise of one. For anything else, the first read throws. */
 export function openSource(given: unknown): Source {
   // An iterable is opened synchronously, because SDK helpers drop the events that precede the iteration.
   if (sdk.isValues(given)) return fromValues(given)
@@ -55,7 +55,7 @@ function fromValues(values: sdk.Values): Source {
   const iterator = values[Symbol.asyncIterator]()
   const controller = sdk.hasController(values) ? values.controller : undefined
   const isLate = controller && sdk.hasDroppedEvents(values)
-  /** A value that is a stream itself, such as a turn of Anthropic's tool runner. */
+  /** The nested stream being read, if the iterable yields streams, as Anthropic's tool runner does for each turn. */
   let inner: Source | undefined
   let isDone = false
 
@@ -106,8 +106,8 @@ function fromValues(values: sdk.Values): Source {
   }
 
   const cancel = async (): Promise<unknown> => {
-    // A branch of an SDK's `tee()`, which has no `return`, must not be aborted: it shares its controller with the
-    // other.
+    // An iterator without `return` is one of the two branches of an SDK's `tee()`. Both share one controller, so
+    // aborting this branch would abort the other too.
     const mayAbort = !isDone && !!iterator.return
     if (mayAbort) sdk.abort(values)
     return Promise.all([inner?.cancel(), mayAbort && iterator.return?.()])
@@ -150,7 +150,8 @@ function fromResponse({ok, status, body, bodyUsed}: Response): Source {
       }
     }
 
-    // Flush the parser with an empty event. It comes out unchanged only if the response didn't stop within an event.
+    // Detect truncation by feeding the parser an empty event. If the response stopped in the middle of an event, the
+    // leftover text becomes part of that event, which is then no longer empty.
     parse(new TextEncoder().encode(' \ndata\n\n'))
     const [rest] = events
     if (rest?.stray) throw isEmpty ? notEventStream(rest.stray) : strayTextError(rest.stray)

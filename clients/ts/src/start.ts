@@ -36,27 +36,36 @@ export interface Start {
    * - `since`: it begins at or before a fixed `time`, which the application has chosen, or from which a tail continues.
    */
   kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
-  /** With `since`: whether the stream begins earlier for another subscriber, so that its gaps may not concern this one. */
+  /**
+   * For the kind `since`: whether the stream begins before `time`, because it is shared with a subscriber that starts
+   * earlier. A gap on that stream may then be too old to concern this subscriber.
+   */
   beginsEarlier?: boolean
-  /** With `since`: a stream that begins at this time or later counts as beginning at `time`. By default, it is `time`. */
+  /**
+   * For the kind `since`: `time` rounded down, so that subscribers with nearly the same time can share a stream. A
+   * stream that begins between the two times doesn't count as beginning earlier.
+   */
   roundedTime?: number
   /** When `subscribe` was called, on the monotonic clock. */
   readonly calledAt: number
   ageMs(): number
-  /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
+  /**
+   * Whether `subscribe` was called in an earlier tick or in another tab. An open stream may have delivered messages
+   * since then, which the subscriber would miss if it joined that stream.
+   */
   isLate?: boolean
   /**
-   * The newest message that the client knew at the call. Messages up to it are older than the call, whatever `time`
-   * says.
+   * The newest message that the client had published or received when `subscribe` was called. Messages up to this one
+   * predate the subscription, even if their timestamp is after `time`.
    */
   readonly newest: Place | undefined
-  /** The client's count of publishes at the call. */
+  /** How many of the client's publish requests had been acknowledged when `subscribe` was called. */
   readonly publishes: number
-  /** A lower bound for the cluster time of the call, or 0. */
+  /** A lower bound for the cluster time at which the subscription starts, or 0 while it is unknown. */
   time: number
   /**
-   * A rougher lower bound than `time`, from a response before the call, or 0. Changes of the device's clock don't
-   * affect it.
+   * A first estimate of `time`, extrapolated with the monotonic clock from an earlier stream's response. It errs on the
+   * early side, and is 0 if there was no such response.
    */
   readonly estimate: number
   /** How much history from before the call the next request asks for, as long as `time` is unknown. */
@@ -66,7 +75,7 @@ export interface Start {
 }
 
 /**
- * Returns `undefined` if a subscriber's start doesn't depend on a time.
+ * Records when a subscription starts. Returns `undefined` if no time is needed, as when it resumes from a cursor.
  *
  * @param delayMs How long ago the call was, if it was in another tab.
  */
@@ -94,19 +103,26 @@ export function createStart({clock, states}: Context, {from, selection}: Subscri
   }
 }
 
-/** The earliest of the subscribers' starts, where a stream without a cursor has to begin. Tails don't count. */
+/**
+ * The earliest of the subscribers' starts, where a stream without a cursor has to begin. Subscribers with `{last: n}`
+ * are ignored, since they ask for a number of messages instead of a time.
+ */
 export function earliestStart(subscribers: Iterable<Subscriber>): Start | undefined {
   const starts = [...subscribers].flatMap(({start}) => (start && start.kind !== 'tail' ? start : []))
   return starts.sort((one, other) => (one.kind === 'since' ? one.time - other.time : one.calledAt - other.calledAt))[0]
 }
 
-/** Where a stream without a cursor has to begin. A node counts a duration from the arrival of the request. */
+/**
+ * The position to request for a start: its cluster time if that is known, and otherwise a duration such as `1500ms`,
+ * which the node counts back from the arrival of the request.
+ */
 export function positionOf({time, ageMs, marginMs}: Start): StartPosition {
   return time ? {since: new Date(time)} : {after: `${Math.ceil(ageMs() + marginMs)}ms`}
 }
 
 /**
- * Updates the subscribers' starts from the response to their stream. Returns `false` if the stream may begin too late.
+ * Uses the node's time in a stream's response to work out the cluster time of each call of `subscribe`. Returns `false`
+ * if the request took longer than the history that it asked for, so that the stream may have missed messages.
  *
  * @param requested The start whose {@link positionOf} was requested, if any.
  */
@@ -119,7 +135,9 @@ export function locateStarts(
   const hasMargin = requested && !requested.time
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
 
-  // Even a small margin may bring a gap from before the call, so it counts as exact only if the node sends no time.
+  // A stream with a margin begins before the call of `subscribe`, so it may report gaps that are too old. If the node
+  // sends its time, the client can reopen the stream exactly at the call. With an older node, a minimal margin is the
+  // best possible, and is accepted as exact.
   const isMarginMinimal =
     hasMargin && (requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX)
   const isTight = !hasMargin || (!time && isMarginMinimal)
@@ -133,7 +151,8 @@ export function locateStarts(
       continue
     }
 
-    // A tail that opens promptly is accepted as it is. Restarting it could deliver more messages than were requested.
+    // If a `{last: n}` stream opens promptly, and this client has published nothing meanwhile, deliver its messages
+    // unchecked. Reopening it at the time of the call could deliver more than `n` messages.
     const isPromptTail = start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === states.publishes
     if (isPromptTail) subscriber.start = undefined
     if (start.kind === 'early' && start.calledAt <= exactUntil) start.kind = 'exact'
@@ -141,7 +160,8 @@ export function locateStarts(
     start.marginMs = roundTripMs + (roundTripMs + TOLERANCE_MS) / 4
     if (!time) continue
 
-    // Derive the cluster time of the call from its age. A `joined` call may be hours old, so clocks may have drifted.
+    // The cluster time of the `subscribe` call is the node's time minus the time since the call. That is unreliable for
+    // a subscriber that joined a live stream, perhaps hours ago, because the clocks may have drifted since.
     const lowerBound = start.kind === 'joined' ? 0 : time + clock.now() - receivedAt - start.ageMs()
     const upperBound = time + start.calledAt - receivedAt + roundTripMs
     start.time = Math.floor(Math.max(start.time, lowerBound, start.estimate <= upperBound ? start.estimate : 0))
@@ -160,7 +180,8 @@ export function classify(
   if (!message) return kind === 'early' || beginsEarlier ? 'restart' : 'deliver'
 
   const isOld = !isNewer(message, newest) || Date.parse(message.createdAt) < time
-  // A message from after the call may have pushed another such message out of the tail.
+  // With `{last: n}`, a message from after the `subscribe` call may be one of more than `n` such messages, of which the
+  // node sends only the last. Restart from the time of the call, so that none is missed.
   if (kind === 'tail') return isOld || !time ? 'deliver' : 'restart'
   if (isOld) return 'skip'
   return kind === 'early' && !time ? 'restart' : 'deliver'
@@ -168,20 +189,21 @@ export function classify(
 
 /** Whether a subscriber's start is so far ahead of this message that a new request is cheaper than reading on. */
 export function isFarAhead({start}: Subscriber, message: Message): boolean {
-  // Early subscribers move together, while each fixed time needs a request of its own.
+  // A subscriber with a `since` time needs its own request, which pays off only if it skips enough history. Subscribers
+  // that start `now` share one new request, which pays off unless the link is slow.
   if (start?.beginsEarlier) return Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN
   return start?.kind === 'early' && start.marginMs < SLOW_MARGIN_MS
 }
 
-/** Prepares a subscriber for a stream that begins at its call. */
+/** Resets a subscriber's position, so that its next stream begins exactly at the subscription's start time. */
 export function rewind(subscriber: Subscriber): void {
   const {start} = subscriber
   subscriber.after = undefined
 
   if (start?.kind === 'tail') {
     start.kind = 'since'
-    // Rounding lets tails with similar times share a stream. A subscriber that has received messages needs its exact
-    // time, or it could get a gap for those messages.
+    // Round the time down, so that `{last: n}` subscriptions made at nearly the same moment can share a stream. A
+    // subscriber that has received messages keeps its exact time, or it could get a gap for those very messages.
     if (!subscriber.cursor) start.roundedTime = start.time - (start.time % TOLERANCE_MS)
     subscriber.from = {since: new Date(start.time)}
   } else if (start?.kind === 'since') {

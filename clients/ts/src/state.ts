@@ -38,13 +38,19 @@ export interface StateStore {
   aheadMs: number
   /** Whether a broker has ever answered, so that its address is right. */
   hasMetBroker: boolean
-  /** Whether a replacement has begun with a gap, so that later streams ask for detailed gaps at once. */
+  /**
+   * Whether a stream has reported a gap while it was replacing another. Later streams then request `gaps=detailed` from
+   * the start, which saves reconnecting to learn which subscribers a gap affects.
+   */
   expectsGaps: boolean
   /** How often the client has tried again after it was offline or denied. */
   retries: number
-  /** The error of a gateway's last denial, until the client is connected again. */
+  /** The 401 or 403 with which a gateway has caused the state `denied`. It is cleared when the client connects. */
   denial?: ReplError | undefined
-  /** The newest message that the client has published or received. It is older than every later subscription. */
+  /**
+   * The newest message that the client has published or received. A subscription that starts `now` skips messages up to
+   * this one.
+   */
   newest?: Place | undefined
   /** How many of the client's publish requests have been acknowledged. */
   publishes: number

@@ -31,7 +31,7 @@ export interface StreamOwner {
   changed(): void
   /** A subscriber has to move to a stream that begins at its call of `subscribe`. */
   restart(subscriber: Subscriber): void
-  /** A connection replays much history that no subscriber wants, and has got to this message. */
+  /** Called when a connection has replayed a lot of history that all subscribers skip, most recently `message`. */
   skipAhead(stream: Stream, message: Message): void
   /** An attempt has failed, and the stream will retry unless it is closed. Returns how long it may wait at most. */
   failed(stream: Stream, error: UnavailableError, diagnosis?: Diagnosis): number
@@ -44,7 +44,7 @@ export interface Refusal {
   readonly error: RefusedError
   /** What the request has selected. */
   readonly selection: Selection
-  /** The generation of the request's token. */
+  /** The `TokenProvider.generation` of the rejected token, which shows whether it predates a subscription. */
   readonly generation: number
 }
 
@@ -75,7 +75,10 @@ export interface Stream {
   isFresh(): boolean
   /** Time since the last byte arrived. */
   idleMs(): number
-  /** Adds a subscriber. On a live stream it continues from the current cursor, if need be on a replacement. */
+  /**
+   * Adds a subscriber. If the stream is live, the subscriber starts at the current cursor. If it needs more topics, it
+   * gets its messages once a stream with those topics has replaced this one.
+   */
   add(subscriber: Subscriber): void
   /** Requests a replacement, and continues until it takes over. */
   replace(nextNodes?: readonly string[]): void
@@ -105,20 +108,20 @@ export function openStream(
   const {signal} = abort
 
   let connection: Connection | undefined
-  /** The start that the connection has asked for, if it has no cursor. */
+  /** The subscriber's start time from which the connection was requested. It is unset when resuming from a cursor. */
   let requested: Start | undefined
-  /** What the connection selects. */
+  /** The topics, patterns and presence that the connection has requested. */
   let selection = union([])
-  /** The member lists whose versions the connection has sent. */
+  /** The member lists that the client already has. The request includes their versions, to receive only changes. */
   let lists: KeptLists = []
-  /** The generation of the connection's token. */
+  /** The `TokenProvider.generation` of the connection's token, which shows whether it predates a subscription. */
   let generation = 0
   /** With `tokenFor`: whether the connection selects a topic that no token was requested for. */
   let hasNewTopic = false
   let wantsDetailedGaps = false
 
   let attempts = 0
-  /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
+  /** How many connections in a row had their token expire or be revoked within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
   let wake = (): void => {}
   let cancelMove = (): void => {}
@@ -146,10 +149,11 @@ export function openStream(
     if (oldest) start = {after: oldest}
     else if (requested) start = positionOf(requested)
 
-    // Older nodes ignore the versions, and send whole lists.
+    // Send the versions of the known member lists, to receive only changes. Older nodes send full lists regardless.
     const versions = lists.some(Boolean) ? `&presenceVersions=${lists.map((list) => list?.version).join('.')}` : ''
 
-    // Only a detailed gap shows whether it concerns the subscribers that are ahead of the oldest cursor.
+    // With `gaps=detailed`, a gap says where each topic's loss ends. If subscribers resume from different cursors, the
+    // client needs that to tell which of them have missed messages.
     const hasSeveralCursors = stream.replaces.length > 1 || stream.positions.cursors().some((own) => own !== oldest)
     wantsDetailedGaps = hasSeveralCursors || context.states.expectsGaps
     const gaps = oldest && wantsDetailedGaps ? '&gaps=detailed' : ''
@@ -179,7 +183,8 @@ export function openStream(
     let skippedChars = 0
 
     const countSkipped = (message: Message, chars: number): void => {
-      // The messages of the last round trip don't count, since a new request would repeat as many.
+      // Count only the messages that reopening the stream would avoid. A new request would also have to replay about
+      // one round trip's worth of history.
       const isHistory = Date.parse(message.createdAt) < sample.time - sample.roundTripMs - TOLERANCE_MS
       if (isHistory) skippedChars += chars
       if (skippedChars < SKIPPED_CHARS_MAX || signal.aborted) return
@@ -192,7 +197,8 @@ export function openStream(
     const scheduleMove = ({nodes, withinMs}: MoveEvent): void => {
       if (nodes.length > 0) context.nodes.avoid(stream.url)
       cancelMove()
-      // Clients spread over the first third of the time. In the second half, the node closes the remaining streams.
+      // Wait a random delay of up to a third of `withinMs`, so that clients don't all reconnect at once. The node
+      // starts closing the remaining streams after half of `withinMs`.
       cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
     }
 
@@ -204,8 +210,8 @@ export function openStream(
       event({type, data, id}) {
         if (signal.aborted || isAbandoned) return
 
-        // The stream that is being replaced may have delivered the lost messages. It stays open while this one
-        // reconnects with `gaps=detailed` to find out.
+        // This gap may be false, because the old stream that this one replaces may have delivered the messages. Keep
+        // the old stream open, and reconnect with `gaps=detailed` to learn exactly where the loss ends.
         if (type === 'repl.gap' && stream.replaces.length > 0 && !wantsDetailedGaps) {
           context.states.expectsGaps = true
           isAbandoned = true
@@ -256,7 +262,7 @@ export function openStream(
 
     const startedAt = clock.now()
     let waitMs = 0
-    // When a token ends, the stream reconnects without the node's `retry:` delay, unless tokens keep ending at once.
+    // When the token expires or is revoked, reconnect at once. Back off if the connection has only just opened.
     const onTokenEnded = (): void => {
       if (clock.now() - startedAt < SHORT_LIFE_MS) waitMs = backoffMs(shortLives++)
       else shortLives = 0
@@ -266,7 +272,7 @@ export function openStream(
     const path = prepareConnection()
     connection = streamOrPoll(context, url, path, token, createSink(markHealthy, onTokenEnded), signal)
 
-    // Fetching the next token alongside the attempt saves a round trip.
+    // If the current token will probably be rejected for a new topic, fetch the next one now to save a round trip.
     hasNewTopic = !!needs && readTopicsOf(selection).some((topic) => !needs.asked.includes(topic))
     if (hasNewTopic && needs?.expectsRejection) tokens.prefetch('refused').catch(() => {})
 
@@ -341,14 +347,16 @@ export function openStream(
       const isHeldBack = !!backPressure()
       if (dispatcher.add(subscriber)) {
         if (start) start.kind = 'joined'
-        // Messages that are buffered behind a slow loop may be much older than the call, so filter them by time.
+        // If a slow `for await` loop has paused the stream, its unread messages may be much older than this
+        // subscription. Setting the start time makes the subscriber skip them.
         if (start && isHeldBack) start.time = start.estimate
-        // A shared tab resumes from this cursor if its hub goes away before the first message.
+        // Set the cursor before any message arrives, so that a tab can resume if the shared stream's owner closes.
         subscriber.cursor = stream.positions.cursor
         subscriber.ready()
       } else {
         subscriber.after = stream.positions.cursor
-        // If the cluster time is unknown, a cursor that has just arrived is the best available mark for the call.
+        // Without an estimate of the cluster time, messages can't be filtered by timestamp. A cursor that has just
+        // arrived is close enough to the call of `subscribe` to serve as the exact start.
         const isCursorRecent = !isHeldBack && stream.idleMs() <= TOLERANCE_MS
         if (start && !start.estimate && isCursorRecent) start.kind = 'exact'
       }
@@ -368,7 +376,7 @@ export function openStream(
       for (const replaced of stream.replaces) {
         replaced.close()
 
-        // The largest dispatcher is kept, so that its subscribers don't have to move.
+        // Keep the dispatcher that has more subscribers, and move the other one's into it, which is less work.
         let smaller = replaced.dispatcher
         if (smaller.positions.all.size > stream.positions.all.size) [smaller, dispatcher] = [dispatcher, smaller]
         for (const subscriber of smaller.positions.all) {
@@ -400,7 +408,7 @@ export function isLive({state}: Stream): boolean {
   return state.kind === 'live'
 }
 
-/** A stream that must be replaced may have an outdated token, even the previous user's. */
+/** Whether a stream is live and not due for replacement. One that is due may still use the previous user's token. */
 export function isCurrent(stream: Stream): boolean {
   return isLive(stream) && !stream.mustReplace
 }

@@ -42,15 +42,15 @@ export function createStreams(
 ): Streams {
   const {clock} = context
   const streams = new Set<Stream>()
-  /** The replacement that is about to take over. */
+  /** The stream that is being opened to replace one or more of `streams`. */
   let successor: Stream | undefined
   /** The subscribers that were added in this tick, and have no stream yet. */
   const added = new Set<Subscriber>()
-  /** Subscribers for which there was no stream. They are visited again only after a stream has changed. */
+  /** Subscribers that could neither join nor open a stream. They are tried again whenever a stream changes. */
   const waiting = new Set<Subscriber>()
   /**
-   * The subscribers that have caused a `skipAhead`. Each may do so only once: the merge that follows replays history
-   * too, and would cause the next.
+   * The subscribers for which a stream was reopened to skip unwanted history. That happens once per subscriber, because
+   * merging the streams afterwards replays history again, which could cause an endless loop.
    */
   const skippedAhead = new WeakSet<Subscriber>()
 
@@ -143,7 +143,7 @@ export function createStreams(
     const isBeforeCall = (stream: Stream): boolean => !start?.isLate || start.ageMs() < stream.idleMs()
 
     let stream = live.find(isBeforeCall) ?? withSameStart.find((candidate) => candidate.isFresh())
-    // A request in flight will do if it happens to select all that the subscriber needs.
+    // Otherwise, join a stream that is still connecting, if its request includes all of the subscriber's topics.
     for (const candidate of connecting) {
       if (stream || candidate.mustReplace || !isBeforeCall(candidate)) continue
       const hasJoined = candidate.dispatcher.add(subscriber)
@@ -189,7 +189,8 @@ export function createStreams(
       const [first] = group
       if (!first) continue
 
-      // With a cursor as its start, the stream isn't offered to new subscribers, whose call may precede that cursor.
+      // Start the stream at a cursor instead of `now` if possible. That keeps `assign` from adding new subscribers to
+      // it while it connects, which would miss any messages between their call of `subscribe` and that cursor.
       const {after} = first
       const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
       for (const subscriber of group) stream.add(subscriber)
@@ -201,8 +202,8 @@ export function createStreams(
   const split = (stream: Stream): void => reopen(stream.from, halve(disband(stream)))
 
   /**
-   * Lets the subscribers that are ahead of a stream continue from their own positions. The stream may have begun with
-   * a safety margin, or at the old cursor of a quiet topic.
+   * Avoids downloading unwanted history, by moving the subscribers that start after `message` to a new stream. Such
+   * history arrives if a stream began early as a precaution, or at another subscriber's much older cursor.
    */
   const skipAhead = (stream: Stream, message: Message): void => {
     const isAhead = (subscriber: Subscriber): boolean => {
@@ -225,8 +226,9 @@ export function createStreams(
   /** Bisects a stream that a proxy or firewall rejects, so that only the offending subscribers stay offline. */
   const isolate = (stream: Stream, {status}: UnavailableError): void => {
     const {replaces} = stream
-    // A 401 or an error without a status never ends a subscription, and may hit every stream. Splitting would then only
-    // multiply the attempts, so it needs evidence: another stream that works.
+    // Splitting helps only if particular topics cause the rejection. A 401 or a network error may affect all streams,
+    // and is retried forever, so splitting could just multiply the retries. Those errors count only if another stream
+    // works.
     const willEnd = status && status !== 401
     const hasEvidence = willEnd || all().some((other) => isLive(other) && !replaces.includes(other))
     const isReplacement = replaces.length > 0
@@ -252,7 +254,7 @@ export function createStreams(
     reconcileSoon()
   }
 
-  /** Lets a stream take over, if it is the replacement. */
+  /** If this stream is the pending `successor`, closes the streams that it replaces and gives it their subscribers. */
   const promote = (stream: Stream): void => {
     if (stream !== successor) return
 
@@ -262,7 +264,7 @@ export function createStreams(
     successor = undefined
   }
 
-  /** Retries at once during a denial, since the user may have signed in. */
+  /** Skips the backoff while a gateway denies access, since new activity suggests that the user has signed in again. */
   const wakeIfDenied = (): void => {
     if (denial.state) for (const stream of all()) stream.wake(false)
   }
@@ -278,7 +280,8 @@ export function createStreams(
     opened(stream) {
       promote(stream)
 
-      // Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored.
+      // The broker reports a restore by comparing epochs with the request's single cursor. Subscribers with cursors
+      // from different epochs therefore need separate streams, or some would not be told of their gap.
       const {cursor, cursors} = stream.positions
       const hasMixedEpochs = cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))
       if (hasMixedEpochs) split(stream)
@@ -309,12 +312,13 @@ export function createStreams(
 
       if (suspectsOf(stream).length === 0) {
         for (const replaced of stream.replaces) replaced.mustReplace = false
-        // No subscriber is new, so the new token has lost a permission. The old stream must not keep using the old
-        // token.
+        // All subscribers were accepted with the old token, so a 403 means that the user has lost a permission. Close
+        // the old stream, which would otherwise keep delivering with the old token.
         if (error.status === 403) promote(stream)
       }
 
-      // The broker names only one forbidden topic. Halving finds any others in few round trips.
+      // A rejection names only one forbidden topic. The remaining subscribers retry on two streams, half on each, which
+      // finds any other forbidden topics in few round trips.
       const lost = culpritsOf(stream, refusal)
       const others = disband(stream).filter((subscriber) => !lost.includes(subscriber))
       if (others.length > 0) {
@@ -323,7 +327,8 @@ export function createStreams(
         if (lost.length === 0) return
       }
 
-      // The broker has no error code for its limit on topics. A proxy rejects their long URL with 414.
+      // The broker's limit of 256 topics has no error code, so match its message. A proxy may reject the long URL
+      // first.
       const hasTooManyTopics = error.message.includes('256 of') || error.status === 414
       if (hasTooManyTopics) {
         error.message += SEPARATE_STREAMS
@@ -347,7 +352,8 @@ export function createStreams(
     replace(change) {
       for (const stream of all()) {
         if (change === 'refresh' && (denial.state || waitsForApplication(stream))) stream.wake(false)
-        // The previous user's connection is dropped at once. So is a pending request, which has the old permissions.
+        // Reconnect at once if the user has changed, or if permissions have changed and the stream isn't live yet.
+        // Otherwise, keep the connection until a replacement with the new token is open.
         if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
         else stream.replace(stream.nextNodes)
       }

@@ -12,18 +12,22 @@ export interface Subscriber {
   readonly selection: Selection
   /** Where the subscription starts. */
   from: StartPosition
-  /** The last cursor that this subscriber has received. The shared one may be newer: see {@link cursorOf}. */
+  /** The last cursor that this subscriber has received. `shared.cursor` may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
   /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
   after: Cursor | undefined
-  /** Set if `after` was moved ahead to this message, which the client knew at the call but a lagging node didn't. */
+  /**
+   * The newest message that the client knew when `subscribe` was called. It is set only if the stream's node lagged
+   * behind that message, in which case `after` is set to its cursor.
+   */
   newest?: Place
   /** The common position of the stream's up-to-date subscribers, while this subscriber is one of them. */
   shared?: Pick<Subscriber, 'cursor' | 'after'> | undefined
   /** When `subscribe` was called. It is cleared once the stream has passed that moment. */
   start?: Start | undefined
   /**
-   * The token generation at the call of `subscribe`. Only later tokens surely have the permissions granted before it.
+   * The `TokenProvider.generation` when `subscribe` was called. A token of this or an earlier generation may lack a
+   * permission that was granted just before the call, so its rejection isn't final.
    */
   generation?: number
   /** The deletions that must not be reported: the subscriber already knows them, or they precede its start. */

@@ -96,7 +96,7 @@ export function subscribe(
   const {topics = [], match = []} =
     typeof target === 'object' && 'match' in target ? target : {topics: [target as string].flat()}
   const isOneTopic = [topics].flat().length === 1 && !match.length
-  /** Named topics whose final message was reported. Each connection repeats it. */
+  /** The topics for which `onEnd` was called. The broker reports their end again after each reconnect. */
   const endedTopics = new Set<string>()
   const join = createJoiner()
 
@@ -116,7 +116,7 @@ export function subscribe(
     resolveReady = resolve
     rejectReady = reject
   })
-  // `ready` may be unused. The error is then reported elsewhere.
+  // Avoid an unhandled rejection if nobody awaits `ready`. Errors also reach `onError` or the `for await` loop.
   ready.catch(() => {})
 
   const subscriber: Subscriber = {

@@ -23,7 +23,7 @@ export interface Session {
   user?: string
 }
 
-/** What a fetch is rejected with when the last holder releases the token. */
+/** The error of a token fetch that is cancelled because no subscription or request needs the token any more. */
 export const FETCH_CANCELLED = new Error('the client is idle')
 
 /** Matches any plausible token: one line of ASCII that begins like neither HTML nor JSON. It need not be a JWT. */
@@ -39,7 +39,10 @@ const JWT = /^eyJ\S+\.\S+\.\S*$/
 export interface TokenProvider {
   /** Whether tokens come from a function, so that one can be replaced. */
   readonly isFetched: boolean
-  /** Whether a later fetch may return another token. It can't if a hub fetches from a tab whose token is fixed. */
+  /**
+   * Whether fetching again may return a different token. It is `false` for a fixed token, including one that the owner
+   * of a shared stream fetches from another tab.
+   */
   mayChange: boolean
   /** The user of the latest token, as {@link userOf} names them; `undefined` before the first. */
   user: string | undefined
@@ -55,27 +58,36 @@ export interface TokenProvider {
   userChanges: number
   /** How often `refreshToken` was called. */
   refreshes: number
-  /** The value of `refreshes` from which on calls belong to the current user. */
+  /** Calls that were made while `refreshes` was at least this value belong to the current user. */
   userSince: number
-  /** Increases with `discard` and `prefetch`. A token of a later generation was requested after this value was read. */
+  /**
+   * A counter that `discard` and `prefetch` increase. An operation notes it when it begins, and can later tell that a
+   * token with a higher generation was requested after that moment.
+   */
   generation: number
   /** The generation of the token that `get` returns. It lags behind during a prefetch. */
   currentGeneration: number
   /** The number of calls of `hold` that have not been released. */
   holders: number
   /**
-   * Holds the token until the returned function is called, which must happen only once. With `isFresh`, the token is
-   * also forgotten at both moments. A client's subscriptions hold it together in that way, since the first and the last
-   * one often mark a sign-in and a sign-out.
+   * Holds the token until the returned function is called, which must happen only once. With `isFresh`, the cached
+   * token is dropped now and on release, even if there are other holders. That is used for a client's first `subscribe`
+   * and last `unsubscribe`, which often mark a sign-in and a sign-out.
    */
   hold(isFresh?: boolean): () => void
-  /** Records a new call of the application, as `hold` does. The first calls of a burst skip the backoff. */
+  /**
+   * Records a new request or subscription; `hold` does so too. If the `token` function is in backoff, the first few
+   * calls after a quiet period retry it at once, since it may have recovered.
+   */
   recordCall(): void
   /** Returns the token, fetching it if necessary, or `undefined` if the client uses none. The caller must hold it. */
   get(): Promise<string | undefined>
   /** Fetches the next token. The current one stays in use during the fetch, and if the fetch fails. */
   renew(): Promise<string | undefined>
-  /** Like `renew`, but replaces a fetch in progress. If the current token is refused meanwhile, this is its successor. */
+  /**
+   * Like `renew`, but always starts a new fetch. If the broker rejects the current token meanwhile, the client waits
+   * for this fetch instead of starting another.
+   */
   prefetch(reason: TokenReason): Promise<string | undefined>
   /** Whether this token has been neither replaced nor dropped. */
   has(token: string | undefined): boolean
@@ -115,7 +127,7 @@ export function createTokenProvider(
   /** How many fetches in a row have left the client without a token, and the error of the last. */
   let failures = 0
   let lastError: unknown
-  /** How many calls of the current burst have skipped the backoff, and when the burst ends. */
+  /** How many calls in the current burst (a rapid series of calls) have fetched a token despite the backoff. */
   let skips = 0
   let burstEndsAt = 0
 
@@ -138,8 +150,9 @@ export function createTokenProvider(
   }
 
   /**
-   * What a fetched token must look like. A broker without authentication accepts any placeholder, so text such as a
-   * proxy's "Bad Gateway" can be ruled out only after a JWT or a rejection.
+   * The pattern that a fetched token must match, to catch error texts such as "Bad Gateway". It is lenient at first,
+   * because a broker without authentication accepts any placeholder. It is stricter once the function has returned a
+   * JWT, or the broker has rejected a token.
    */
   const expectedForm = (why: TokenReason): RegExp => {
     if (hasSeenJwt) return JWT
@@ -148,7 +161,8 @@ export function createTokenProvider(
 
   /** Calls the application's function. A token that arrives after the timeout is still used, unless another came first. */
   const fetchToken = async (why = reason): Promise<void> => {
-    // By the time that a closed client repeats a fetch, the next user may have signed in.
+    // A client is often closed at sign-out, so a retried fetch may return the next user's token. Starting a new session
+    // makes pending requests fail if that token names another user than the last one did.
     if (isClosed && failures > 0) tokens.session = {}
 
     const {session} = tokens
@@ -300,7 +314,8 @@ export function createTokenProvider(
     },
     close() {
       isClosed = true
-      // If the user isn't known, the next token shows who has made the pending calls.
+      // End the session, so that pending calls fail if the next token is another user's. If it isn't known who made
+      // them, keep the session: they are attributed to the user of the next token.
       if (tokens.presumedUser !== undefined) tokens.session = {}
     },
   }

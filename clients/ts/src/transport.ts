@@ -29,8 +29,8 @@ const WORST_FIRST: readonly ConnectionState['kind'][] = ['denied', 'offline', 'c
 const LIVE_UNLESS_OFFLINE: readonly ConnectionState['kind'][] = ['offline', 'live', 'connecting', 'catching-up']
 
 /**
- * Creates the transport of a client that opens its own streams. With `isSeparate`, each subscriber has its own. There
- * may be thousands then, so a change to one stream never visits the others.
+ * Creates the transport of a client that opens its own streams. With `isSeparate`, each subscriber has its own stream.
+ * There may then be thousands, so handling one stream's change must not loop over the others.
  */
 export function createTransport(context: Context, isSeparate?: boolean): Transport {
   const {nodes, tokens, states} = context
@@ -104,7 +104,8 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   }
 
   tokens.listen((change) => {
-    // One rejected subscription must not reopen all separate streams. Each takes the new token when its own expires.
+    // With a stream per subscription, a token fetched for one of them must not reconnect all the others. Each stream
+    // switches to the new token when its old one expires.
     if (isSeparate && change === 'token') return
     for (const streams of all()) streams.replace(change)
   })

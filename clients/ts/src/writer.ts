@@ -8,7 +8,7 @@ import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX, messageJson, randomKey} from './publ
 import {createPublisherQueue, type PublisherOptions} from './publisher.js'
 import type {Outgoing} from './queue.js'
 
-/** How long pieces are collected for a batch. Without it, nearly every token of a model takes a request. */
+/** How long chunks are collected for a batch. Without a delay, nearly every chunk would need its own request. */
 const LINGER_MS = 30
 
 /** The retry timeout for the final message that reports a failure. */
@@ -37,7 +37,7 @@ export interface Writer {
 export interface WriterOptions {
   readonly hasUserChanged: (() => boolean) | undefined
   readonly signal: AbortSignal | undefined
-  /** Whether messages are sent without a position, so that they never conflict with another writer's. */
+  /** Whether messages get random keys and no writer seq, so that they never conflict with another writer's. */
   readonly append: boolean | undefined
   readonly lingerMs: number | undefined
 }
@@ -69,9 +69,12 @@ export function createWriter(
 
   const nextKey = (): string => `${prefix}-${pieces + 1}`
 
-  /** Removes the first message from the backlog. Returns `false` if the topic's sequence numbers have started again. */
+  /**
+   * Removes the first message from the backlog. Returns `false` if its `seq` hasn't increased, which means that the
+   * topic was deleted and created again.
+   */
   const acknowledge = ({seq, repeated}: Acknowledgement): boolean => {
-    // The acknowledgements of an inbox hide their `seq`.
+    // The broker doesn't reveal an inbox's `seq` to publishers, so the order can't be checked there.
     const follows = !seq || seq > lastSeq
     hasEnded = !!backlog.shift()?.end
     hasStored ||= !repeated
@@ -80,7 +83,10 @@ export function createWriter(
     return follows
   }
 
-  /** Replaces the first message with its parts, if it was refused for its size. Only the node knows its limit. */
+  /**
+   * Replaces the first message with its parts, if it was refused for its size. It can't be split in advance, because
+   * the client learns the node's size limit only from the rejection.
+   */
   const splitFirst = (error: unknown): void => {
     const [first] = backlog
     const isTooLarge = error instanceof RefusedError && error.status === 413
@@ -145,7 +151,7 @@ export function createWriter(
     await storing
   }
 
-  /** Sends the final message. If messages were rejected, it takes the position of the first of them. */
+  /** Sends the final message. If messages were rejected, it reuses the key and writer seq of the first of them. */
   const end = (message: {value: unknown; headers?: object}, options: PublisherOptions): Promise<void> => {
     const [refused] = backlog.splice(0)
     backlog.push({json: messageJson({...message, end: true}), key: refused?.key ?? nextKey(), end: true})
@@ -185,11 +191,13 @@ export function createWriter(
       await flush().catch(() => {})
 
       try {
-        // A message may be stored although its retry was rejected. Only resending it reveals the next writer seq.
+        // Resend the unacknowledged messages. An earlier attempt may have stored some, and the final message needs the
+        // writer seq that follows the last stored one.
         while (backlog.length > 0) await send(options)
       } catch (error) {
         if (!(error instanceof RefusedError)) throw error
-        // If the token is rejected, the position stays unknown. A firewall's 403 concerns only that chunk's content.
+        // Give up if the token was rejected, since it stays unknown which messages are stored. A 403 without a problem
+        // `type` is a firewall's objection to one chunk, so the final message can still be sent.
         if (error.status === 401 || (error.status === 403 && error.problem['type'])) throw error
       }
 

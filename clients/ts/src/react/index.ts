@@ -46,7 +46,7 @@ const Context = createContext<Client | undefined>(undefined)
 
 /** Provides a client to the components inside. */
 export const ReplProvider: FunctionComponent<{
-  // Any client. Declare its topics' value types when you call `useClient`.
+  // This type accepts a client with any topic types. Components declare those types when they call `useClient`.
   readonly client: Pick<Client, keyof Client>
   readonly children?: ReactNode
 }> = ({client, children}) => createElement(Context.Provider, {value: client}, children)
@@ -134,7 +134,7 @@ export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<M
   const {keep = 100} = options
   const from = options.from ?? (keep > LAST_MAX ? 'earliest' : {last: keep, isWindow: true})
 
-  // A caller who has chosen a start but no limit may expect every message since then.
+  // Warn if old messages are dropped although `from` is set without `keep`, since the caller may expect them all.
   const onDrop = (): void => {
     if (options.from && options.keep === undefined) {
       contextOf(client)?.states.warn(`useTopic drops the oldest messages of ${topic}: set \`keep\``)
@@ -316,7 +316,8 @@ export function useRows<Row>(topic: string, {load, key, version, initial = NO_RO
     if (reloads) store.reload()
   }, [reloads])
 
-  // When the list starts again, `initial` is outdated, and may be the previous user's.
+  // Show `initial` only until the topic's first result. If the list restarts later, as after a change of user, those
+  // rows are outdated and may be the previous user's.
   const settledTopic = useRef<string>(undefined)
   useEffect(() => {
     if (rows || error) settledTopic.current = topic

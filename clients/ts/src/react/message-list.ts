@@ -52,7 +52,7 @@ export function createRecentList(keep: number, onDrop?: () => void): MessageList
  */
 export function createLatestPerTopicList(initial: Iterable<Row>, version?: VersionOf): MessageList {
   const rows = new Map<string, Row>()
-  /** What `clear` goes back to. These rows have no cursor, since a restore would invalidate it. */
+  /** The rows that `clear` puts back after the cluster was restored. They omit cursors, which are invalid by then. */
   const initialRows = new Map<string, Row>()
   const changed = new Set<string>()
   let sorted: readonly Row[] = []

@@ -42,7 +42,10 @@ export function createMessageStore(
   /** Whether the list has changes that `view` lacks. */
   let isStale = false
 
-  /** Whether the start is `now` or a cursor. Neither can be repeated after a restore, so a time replaces it then. */
+  /**
+   * Whether the hook starts at `now` or at a cursor. After the cluster is restored from a backup, neither identifies
+   * the original start any more, so `startOver` subscribes from a timestamp instead.
+   */
   const isRelative = from === 'now' || 'after' in Object(from)
   /** When the first message was created, and when the hook was first ready, by the broker's clock. */
   let firstMessageAt: string | undefined
@@ -59,8 +62,8 @@ export function createMessageStore(
   }
 
   /**
-   * Clears the list and subscribes again after a restore. The restored broker lacks some of the messages shown, and
-   * would replay the others regardless of where the hook started.
+   * Clears the list and subscribes again after the cluster was restored from a backup. The list may show messages that
+   * no longer exist, and the old subscription would replay the whole history, ignoring `from`.
    */
   const startOver = (): void => {
     if (!shown.clear) return

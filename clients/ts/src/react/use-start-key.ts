@@ -8,9 +8,9 @@ const JITTER_MS_MAX = 1_000
 /**
  * Returns a key that changes when a subscription has to start again from another position.
  *
- * `{since: new Date(Date.now() - 60_000)}` differs in each render, and each start causes a render. So a date that is
- * always a new object, and always of the same age, counts as unchanged. An effect decides that: Next.js doesn't prerender
- * a component that reads the clock.
+ * `{since: new Date(Date.now() - 60_000)}` differs in each render, and resubscribing causes another render. To avoid
+ * that loop, a new `Date` object that lies equally far in the past counts as unchanged. The comparison runs in an
+ * effect, because Next.js doesn't prerender a component that reads the clock while rendering.
  */
 export function useStartKey(from: StartPosition): string {
   const {since} = Object(from) as {since?: Date}
@@ -24,7 +24,8 @@ export function useStartKey(from: StartPosition): string {
     const hasSameAge = Math.abs(ageMs - last.current.ageMs) < JITTER_MS_MAX
     if (isNew && !hasSameAge) setKeyOfDate(key)
 
-    // An application that passes the same object twice stores its date, so any new date is a deliberate change.
+    // If two renders pass the same `Date` object, the application doesn't recompute it on each render. `NaN` then makes
+    // any new date count as a deliberate change.
     last.current = {since, ageMs: isNew ? ageMs : NaN}
   })
 

@@ -71,7 +71,8 @@ export async function signToken(key: string | Uint8Array | undefined, options: T
 
 /** Builds the claim from the granted permissions only, since older nodes reject a token that names an unknown one. */
 function rightsClaim({publish, subscribe, manage, presence, service, admin, lift, ...others}: Rights): object {
-  // Unknown options are errors. Writing `sub` for `subject` would give a token that revoking its user doesn't end.
+  // Reject unknown options. With a typo such as `sub` for `subject`, the token would have no user, and would stay valid
+  // when that user's tokens are revoked.
   const [unknown] = Object.keys(others)
   if (unknown) throw new TypeError(`signToken has no option \`${unknown}\``)
 

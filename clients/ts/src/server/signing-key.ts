@@ -23,12 +23,15 @@ const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
 /** Some readers of `.env` files leave the quotes in a variable. */
 const QUOTED = /^(["'])(.*)\1$/s
 
-/** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
+/**
+ * Matches text that must not be used as an HMAC secret, because it may be a public key or another public document: text
+ * with whitespace inside, JSON, PEM or DER.
+ */
 const DOCUMENT = /[ \t\n\f\r]|^(\{.*(":|\}$)|-----|\x30\x82)/
 
 /**
- * Signs a text. A string key is trimmed as a node trims a variable, and bytes as it trims a file. No error quotes the
- * key.
+ * Signs a text. The key is trimmed in the same way as on a node: a string like an environment variable, and bytes like
+ * a secret file. Error messages never contain the key.
  */
 export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
   const parameters = PARAMETERS[algorithm]

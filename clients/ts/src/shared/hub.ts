@@ -85,7 +85,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   }
 
   const join = (name: string): Tab => {
-    // The tab holds this lock as long as it lives. The request is shared, so that a frozen former hub can't block it.
+    // The tab holds this lock while it is open, so acquiring it means that the tab is gone. Shared mode keeps a frozen
+    // former hub, which waits for the same lock, from blocking this one.
     void navigator.locks.request(tabLock(name), {mode: 'shared'}, () => leave(name))
     sendState(name)
     return {subscribers: new Map(), events: [], pending: new Map()}
@@ -95,7 +96,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   const onHello = (name: string, options: HubOptions): void => {
     transport ??= open(options)
     if (context) {
-      // This tab is now the one that is asked for tokens.
+      // The hub gets tokens from the tab with the latest heartbeat, so record whether this tab can fetch new ones.
       context.tokens.mayChange = !!options.isFetched
       context.states.hasMetBroker ||= !!options.hasMetBroker
     }
@@ -117,8 +118,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   }
 
   /**
-   * Adopts a token that a tab has sent. It may be older than the subscriptions, so they are marked as entitled to a
-   * newer token if this one is rejected.
+   * Adopts a token that a tab has sent. The token may predate some subscriptions and lack their permissions. Updating
+   * their `generation` lets them retry with a newer token if this one is rejected.
    */
   const adoptToken = ({tokens}: Context, token: string): void => {
     for (const subscriber of allSubscribers()) subscriber.generation &&= tokens.generation
@@ -160,7 +161,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 
   return {
     receive(name, message) {
-      // Browsers throttle a background tab's timers, but not its messages.
+      // Run overdue timers now. Browsers throttle a background tab's timers, but still deliver its messages promptly.
       clock.fireDueTimers()
       if (message.kind === 'hello') return onHello(name, message.options)
       const tab = tabs.get(name)

@@ -15,7 +15,7 @@ export interface LinkOptions {
 /** How often a tab pings its hub. */
 const HEARTBEAT_MS = 2_500
 
-/** Consecutive unanswered pings after which the hub counts as gone. One may still be in flight. */
+/** Consecutive unanswered pings after which the hub counts as gone. A single reply may merely be delayed. */
 const UNANSWERED_MAX = 2
 
 /** Broadcast by a new hub, so that the tabs connect to it. */
@@ -70,7 +70,7 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
     try {
       if (worker) return linkWorker(tab, worker(), signal)
     } catch {
-      // The script is from another origin, or a content security policy forbids it.
+      // The worker's script is cross-origin, or a content security policy forbids it. Let a tab own the stream instead.
       worker = undefined
     }
     linkTabs(tab, steal, signal)

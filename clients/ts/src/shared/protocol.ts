@@ -6,10 +6,7 @@ import type {ClientOptions} from '../options.js'
 
 /** Messages from a tab to the hub, which owns the shared stream. Names are stable: tabs may run other versions. */
 export type ToHub =
-  /**
-   * Opens the session. Options that can't be sent are asked for later. Repeated every few seconds, to learn whether the
-   * hub is alive.
-   */
+  /** Connects a tab to the hub. The tab repeats this message every few seconds, to learn whether the hub is alive. */
   | {readonly kind: 'hello'; readonly options: HubOptions}
   | {
       readonly kind: 'add'
@@ -41,22 +38,25 @@ export interface RemoteCall {
 
 /** Messages from the hub to a tab. `hub` identifies it, so that messages of a former hub are ignored. */
 export type ToTab =
-  /** The reply to `hello`. A hub that is new to the tab needs its subscriptions. `now` is its monotonic clock. */
+  /**
+   * The reply to `hello`. If this hub is new to the tab, the tab then sends all of its subscriptions. `now` is the time
+   * on the hub's monotonic clock.
+   */
   | {readonly kind: 'welcome'; readonly hub: string; readonly now?: number}
-  /** Older hubs send no `aheadMs` (how far the broker's clock is ahead). */
+  /** The connection's state. `aheadMs` is how far the broker's clock is ahead; hubs of older versions omit it. */
   | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
   /** The reply to `refresh`, once no stream uses the old token or the new one is rejected. Older hubs don't reply. */
   | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable | undefined}
-  /** A request that only a tab can answer. */
+  /** Asks a tab to call the application's `url` or token function, since functions can't be sent to the hub. */
   | {
       readonly kind: 'ask'
       readonly hub: string
       readonly id: number
       readonly what: 'url' | 'token'
       readonly reason?: string | undefined
-      /** What all tabs read, for `tokenFor`. Older hubs don't send it. */
+      /** The topics of all tabs, which the tab passes to its `tokenFor` function. Hubs of older versions omit them. */
       readonly selection?: Selection
     }
 

@@ -24,8 +24,8 @@ export interface HubTransport extends Transport {
 }
 
 /**
- * The tab is connected only while it has subscriptions, and only to the hub of its user: `connect` is called once their
- * token is known, and `left` aborts when the tab leaves that hub.
+ * Creates the transport of a tab that shares a stream. Each user has their own hub, so `connect` is called once the tab
+ * has a subscription and its token shows the user. `left` aborts when the user changes, or the last subscription ends.
  */
 export function createHubTransport(
   options: ClientOptions,
@@ -58,7 +58,7 @@ export function createHubTransport(
    */
   let untriedUsers = 0
 
-  /** Waits for the token, then connects, or sends the hub what it doesn't know. */
+  /** Waits for the token, connects to the hub if necessary, and sends it any pending refresh and new subscriptions. */
   const sync = (): void => {
     syncing?.abort()
     if (!subscribers.size) return
@@ -111,8 +111,8 @@ export function createHubTransport(
 
     syncing?.abort()
     releaseToken()
-    // Leave only after this tick: a page that navigates subscribes again at once, and this tab may be the hub of
-    // others.
+    // Disconnect only after this tick, because a page that navigates subscribes again at once. If this tab owns the
+    // shared stream, disconnecting would interrupt the other tabs too.
     queueMicrotask(() => {
       if (subscribers.size) return
       leave()
@@ -149,10 +149,12 @@ export function createHubTransport(
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
 
-    // If each new token names another user, reuse the current one. Otherwise the tab would change hubs forever.
+    // Reuse the current token for the hub's first request, or if the backend names a new user in every token. Each user
+    // has their own hub, so fetching more such tokens would make the tab switch hubs forever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
 
-    // The hub can share the tab's own renewal, except with `tokenFor`, where that token lacks the other tabs' topics.
+    // For an expiring token, reuse a fetch that this tab has in progress. That doesn't work with `tokenFor`, because
+    // the tab's own fetch doesn't ask for the other tabs' topics.
     if (reason === 'expiring' && !needs) return tokens.renew()
     needs?.open.add(need)
     return tokens.prefetch(reason as TokenReason).finally(() => needs?.open.delete(need))
@@ -250,7 +252,8 @@ export function createHubTransport(
       unanswered = 0
 
       if (message.kind === 'welcome') {
-        // An older hub sends no time, and ignores `call`.
+        // Estimate the offset of the hub's clock. A hub of an older version omits `now`, but doesn't use the result
+        // either.
         hubAheadMs = Math.max(hubAheadMs, (message.now ?? 0) - clock.now())
       } else if (message.kind === 'state') {
         // How far the broker's clock is ahead of this machine's.

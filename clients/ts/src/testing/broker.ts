@@ -66,7 +66,7 @@ export async function startBroker(options: BrokerOptions = {}): Promise<Broker> 
 
   const flags = ['--data-dir', join(directory, 'data'), '--ready-file', readyFile]
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('REPL_'))
-  // As variables, these take precedence over the file, but not over `env` and `args`.
+  // These defaults are environment variables, so they override the settings file, while `env` and `args` override them.
   const defaults = {
     REPL_CONFIG: config ?? '',
     REPL_TEMPORARY: 'true',
