@@ -58,7 +58,8 @@ pub enum NodeError {
     /// The node belongs to one cluster, but is configured to join another.
     #[error(
         "{} belongs to cluster {own}, but --join leads to cluster {other} ({seed}): to join that one, choose another \
-         --data-dir; to keep the node in its current cluster, leave out --join", dir.display()
+         --data-dir; to keep the node in its current cluster, leave out --join. After a recovery or restore, only the \
+         new cluster may run: stop the old one's nodes, and keep the recovered data", dir.display()
     )]
     OtherCluster {
         dir: PathBuf,

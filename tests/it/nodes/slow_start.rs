@@ -83,7 +83,7 @@ async fn the_former_members_of_a_recovered_cluster_do_not_confirm_each_other_or_
     seeds.push(own_alias);
     cluster.nodes[2].join_via(&seeds);
     let (_, log) = cluster.nodes[2].start_expecting_exit().await;
-    assert!(log.contains("but --join leads to cluster"), "{log}");
+    assert!(log.contains("but --join leads to cluster") && log.contains("only the new cluster may run"), "{log}");
 }
 
 #[tokio::test]
