@@ -26,6 +26,9 @@ const READERS = GUIDE.codeBlocks('Read with the SDKs of OpenAI and Anthropic', '
 /** More events than a topic keeps by default. */
 const LONG_ANSWER_WORDS = 1100
 
+/** The longest time that the guide's page waits before a retry. */
+const BACKOFF_MS_MAX = 5000
+
 test('every block of the guide to answers is run', () => assert.deepEqual(GUIDE.unusedBlocks(), []))
 
 test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t) => {
@@ -131,10 +134,17 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     await shows(stopped, 'ready')
   })
 
-  await t.test("reports an error when the provider's connection breaks", async () => {
+  await t.test("reports an error when the provider's connection breaks, and doesn't ask again", async () => {
     const answer = await ask()
+    const {calls} = provider
+    const fetches = await recordFetches(page)
+
     answer.cut()
     await shows(answer.text, 'error')
+    await page.clock.runFor(BACKOFF_MS_MAX)
+
+    assert.deepEqual(await fetches.jsonValue(), [])
+    assert.equal(provider.calls, calls)
   })
 
   await t.test('shows a new answer after Retry and after an edit, also after a reload', async () => {
@@ -244,6 +254,19 @@ async function setUp(t) {
   const run = (commands) => workspace.runInTerminal(exports + commands)
   await run(policy).waitForSuccess()
   return {workspace, nodes, provider, run, ports}
+}
+
+/** Records the URLs that the page fetches from now on. Unlike `request` events, the list never lags behind the page. */
+function recordFetches(page) {
+  return page.evaluateHandle(() => {
+    const urls = []
+    const {fetch} = window
+    window.fetch = (url, init) => {
+      urls.push(url)
+      return fetch(url, init)
+    }
+    return urls
+  })
 }
 
 function nodeWithStreams(nodes) {
