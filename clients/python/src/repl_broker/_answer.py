@@ -97,8 +97,9 @@ class Answer:
         self._is_open = False
         # Whether the AI SDK has sent `start`, but not yet its first step.
         self._is_in_preamble = False
-        # The indexes of the choices (alternative completions) without and with a finish reason.
+        # The indexes of the choices (alternative completions) that still await their finish reason.
         self._unfinished: set[str] = set()
+        # The indexes of the choices whose finish reason has arrived.
         self._finished: set[str] = set()
         # The name and data of an error event. It fails the answer if it is the last event, and is stored otherwise.
         self._held_error: tuple[str | None, str] | None = None
@@ -118,7 +119,7 @@ class Answer:
             if data == "[DONE]":
                 raise source_failed(error_data)
             self._held_error = None
-            # The broker reserves the type `error`.
+            # The answer continues, so store the error event. It is renamed, since the broker reserves the type `error`.
             yield NewMessage(error_data, type=error_name and "source.error")
 
         may_be_sdk_error = not self._is_provider and name != "error" and data_type == "error"
@@ -134,7 +135,7 @@ class Answer:
 
         yield NewMessage(data, type=name)
 
-        # These events are stored before the answer fails, so that readers get them too.
+        # The checks below come after the `yield`, so that subscribers also get the event that reports the failure.
         if type == "response.failed":
             raise source_failed(_text(_member(members, "response", "error", "message")) or data)
         if self._is_provider:
@@ -205,7 +206,7 @@ def _type_field(members: dict[str, Any]) -> str | None:
 
 
 def _reasons(type: str, members: dict[str, Any]) -> list[object]:
-    """The finish reason or the status that a provider's event reports, in the formats without choices."""
+    """The finish reason or status in an event of Anthropic's messages, OpenAI's responses or Gemini's interactions."""
     if type == "message_delta":
         return [_member(members, "delta", "stop_reason")]
     if type.startswith("response."):
@@ -217,7 +218,8 @@ def _reasons(type: str, members: dict[str, Any]) -> list[object]:
 
 def _choices(members: dict[str, Any]) -> Iterator[tuple[object, object, list[object]]]:
     """Yields the index, finish reason and content of each of OpenAI's choices and Gemini's candidates."""
-    # Azure opens an answer with a chunk that has neither a choice nor a model.
+    # Azure opens an answer with a chunk that has neither a choice nor a model. Count it as the start of choice 0, so
+    # that an answer that stops right after this chunk is recognized as truncated.
     if members.get("model") == "" and members.get("choices") == []:
         yield 0, None, []
 

@@ -29,7 +29,7 @@ class Entry(NamedTuple):
     line: Line
     size: int
     piece: NewMessage | None = None
-    """The piece to split if the line is too large. `None` for parts and the final message, which can't be split."""
+    """The original message, kept for splitting if it is too large. `None` if already split, or the final message."""
 
 
 class Backlog:

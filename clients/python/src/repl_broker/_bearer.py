@@ -54,7 +54,7 @@ class RenewalLimit:
 
     def __init__(self) -> None:
         self._useless: list[tuple[float, str]] = []
-        """When the latest new tokens were rejected, and for which requests."""
+        """The time and the request's name for each recent rejection of a freshly fetched token."""
 
     def note_useless(self, request: str) -> None:
         self._useless = [*self._useless, (time.monotonic(), request)][-USELESS_MAX:]
@@ -65,7 +65,7 @@ class RenewalLimit:
 
 
 class FetchBackoff:
-    """Paces the calls of a failing `token` function, for all requests together. The first retry needs no wait."""
+    """One backoff for a failing `token` function, shared by all requests. The first retry happens without a wait."""
 
     def __init__(self) -> None:
         self._failure: UnavailableError | None = None
@@ -83,7 +83,7 @@ class FetchBackoff:
 
         if self._seconds_left and self._skips < BACKOFF_SKIPS_MAX:
             self._skips += 1
-            # The extra fetch must not lengthen the backoff.
+            # `admit` will count the extra fetch as a retry. Compensate for that, so that the backoff doesn't grow.
             self._retries -= 1
             self.ends_at = -math.inf
 

@@ -16,7 +16,7 @@ class Closing:
     def __init__(self) -> None:
         self._is_closed = False
         self._waiters: dict[Callable[[], object], int] = {}
-        """The function that wakes each waiter, and the id of its process."""
+        """Maps the function that wakes each waiting thread or task to the id of the process that registered it."""
 
     def close(self) -> None:
         self._is_closed = True

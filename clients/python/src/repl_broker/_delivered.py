@@ -15,7 +15,7 @@ class Position(NamedTuple):
     created_at: datetime
 
     def covers(self, other: "Position") -> bool:
-        # A node whose disk was rolled back reuses cursors for new messages, which only their times tell apart.
+        # Compare the timestamps too, since a node whose disk was rolled back reuses old cursors for new messages.
         return is_at_or_before(other.id, self.id) and other.created_at <= self.created_at
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import httpx
 
-# Request timeout, too early, too many requests.
+# The 4xx statuses that are temporary: Request Timeout, Too Early and Too Many Requests.
 RETRYABLE_STATUSES = {408, 425, 429}
 
 # The prefix of the `type` field in the broker's problem documents.

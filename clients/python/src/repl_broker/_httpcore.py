@@ -63,7 +63,7 @@ def empty_copy(pool: Pool) -> Pool:
 
 
 def remove_connections(pool: Pool, sender: int, used_streams: Container[object]) -> list[Any]:
-    """Removes the connections that this sender uses or has used, unless a request of another sender has them now.
+    """Removes the connections that the client with the id `sender` has used, unless other code is using them now.
 
     Returns their network streams. Those are safe to close, since the pool can no longer hand them out.
     """

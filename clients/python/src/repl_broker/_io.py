@@ -1,4 +1,4 @@
-"""All that differs between blocking code and asyncio.
+"""The operations that differ between blocking code and asyncio: network I/O, waiting and background work.
 
 The client's logic is written once, as coroutines that wait for nothing but an `IO`. With `AsyncIO` they are ordinary
 coroutines. With `BlockingIO` they block where they would suspend, so `run` completes them without an event loop.
@@ -71,16 +71,17 @@ class IO(Protocol):
     async def sleep(self, seconds: float) -> None: ...
 
     async def pause(self, seconds: float) -> None:
-        """As `sleep`, but raises `closed` when the client is closed."""
+        """Like `sleep`, but raises a `ReplError` with the code `closed` as soon as the client is closed."""
 
     def signal(self) -> Signal: ...
 
     def start(self, work: Coroutine[object, None, None]) -> Background: ...
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
-        """Raises `TimeoutError` if `work` takes longer, and `closed` as soon as the client is closed.
+        """Awaits `work`. Raises `TimeoutError` after `seconds`, or the error `closed` as soon as the client is closed.
 
-        httpx has timeouts only for the single steps of a request. If `work` succeeds too late, `undo` gets its result.
+        httpx can limit each step of a request, but not the total time. If `work` still succeeds after the caller has
+        stopped waiting, `undo` is called to release its result.
         """
 
     async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
@@ -205,7 +206,7 @@ class BlockingIO:
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
         def trace(event: str, info: dict[str, Any]) -> None:
-            """Lets `Client.close` shut down a new connection before its first response, when `track` takes over."""
+            """Lets `Client.close` shut down a new connection, which isn't tracked until its first response arrives."""
             if event.endswith("connect_tcp.complete") and (original := info["return_value"].get_extra_info("socket")):
                 # Keep a duplicate of the socket, because the TLS handshake makes the original object unusable. If the
                 # process is out of file descriptors, fall back to the original.
@@ -349,7 +350,8 @@ def _request(
     http: httpx.Client | httpx.AsyncClient, method: str, url: str, body: Body | None, **options: object
 ) -> httpx.Request:
     request = http.build_request(method, url, content=body.content if body else None, **cast(Any, options))
-    # The body is built from bytes first, so that the request has a `Content-Length`, and hooks can read its `content`.
+    # The request is built from plain bytes, so that it has a `Content-Length`, and httpx's event hooks can read its
+    # `content`. Only then is its stream replaced with `body`, which uploads the same bytes in chunks.
     request.stream = body or request.stream
     return request
 

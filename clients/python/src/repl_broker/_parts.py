@@ -96,7 +96,7 @@ class Joiner:
 
 
 def _place(headers: Mapping[str, str]) -> tuple[int, int] | None:
-    """Which part a message is, and of how many."""
+    """The part's number and the total number of parts, or `None` if the message has no valid `PART_HEADER`."""
     match = re.fullmatch("([0-9]{1,9})/([0-9]{1,9})", headers.get(PART_HEADER, ""))
     if not match:
         return None
@@ -108,7 +108,7 @@ def _place(headers: Mapping[str, str]) -> tuple[int, int] | None:
 def _cut(text: bytes, size: int) -> Iterator[str]:
     start = 0
     while start < len(text):
-        # This drops only a character that is cut in half at the end. The next part begins with that character.
+        # `errors="ignore"` drops only a UTF-8 character that the slice cuts in half. The next part begins with it.
         part = text[start : start + size].decode(errors="ignore")
         start += len(part.encode())
         yield part

@@ -15,7 +15,10 @@ class Stopwatch:
 
     @property
     def age(self) -> float:
-        """Seconds since the start. The monotonic clock stops during a suspend, and the wall clock may be set back."""
+        """Seconds since the start, according to the clock that has advanced more.
+
+        Either clock may show too little: the monotonic one stops during a suspend, and the wall clock may be set back.
+        """
         return max(time.monotonic() - self._monotonic_start, time.time() - self._wall_start)
 
 

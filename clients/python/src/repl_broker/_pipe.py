@@ -1,6 +1,6 @@
 """Publishes the chunks (*pieces*) of a source to a topic, in order and exactly once, and then ends the topic.
 
-The caller's thread or task reads the source, which may not work in any other. A background writer publishes
+The caller's thread or task reads the source, since the source may be tied to it. A background writer publishes
 concurrently, so that a piece is sent even while the source is blocked on the next one.
 """
 
@@ -27,7 +27,7 @@ INTERRUPTED_PATIENCE = 3.0
 # How many seconds the writer collects pieces for a batch. Otherwise nearly every LLM token would need its own request.
 LINGER = 0.03
 
-# A longer line may exceed the default message size limit, so it is sent alone.
+# A message with more bytes than this may exceed the broker's default size limit, so it gets a request of its own.
 LINE_BYTES_SAFE = 60_000
 
 # If `--message-bytes-max` is lower than this, a large piece fails instead of being split into tiny parts.
@@ -69,7 +69,7 @@ async def pipe(session: Session, topic: str, source: object, patience: float, ap
             raise _interrupted()
     except BaseException as error:
         backlog.close(_interrupted())
-        # A task that the garbage collector ends can't wait for anything.
+        # `GeneratorExit` means that the garbage collector is closing this coroutine, which then must not await.
         if not isinstance(error, GeneratorExit):
             await session.io.finish(lambda: writer.end_after_interrupt(background))
         raise
@@ -127,7 +127,8 @@ class Writer:
         if self.outcome is None:
             await background.cancel()
 
-            # A writer's thread can't be cancelled. That is harmless, since both writers send the same keys and values.
+            # If the first writer runs in a thread, it can't be cancelled, and may continue alongside its successor.
+            # That causes no duplicates, since both send the same messages with the same idempotency keys.
             successor = Writer(self._session, self._topic, self._backlog.copy())
             patience = Patience(INTERRUPTED_PATIENCE)
             with suppress(ReplError):
@@ -223,7 +224,8 @@ class Writer:
         self._backlog.split_first(piece, limit)
 
     def _record_acknowledgement(self, acknowledgement: Acknowledgement) -> None:
-        # If `seq` goes back, the topic was deleted and then recreated. In another user's inbox, `seq` is always 0.
+        # If `seq` goes back, the topic was deleted and then recreated. A `seq` of 0 proves nothing: the broker hides
+        # the real number from those who publish to another user's inbox.
         if 0 < acknowledgement.seq <= self._last_seq and not acknowledgement.repeated:
             raise ReplError("topic-deleted", "the first pieces were deleted")
 

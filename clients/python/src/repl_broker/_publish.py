@@ -1,4 +1,4 @@
-"""A request that publishes. Every message has an idempotency key, so it can be repeated at any node."""
+"""Builds and sends publish requests. Every message has an idempotency key, so a request can be retried at any node."""
 
 import math
 import secrets
@@ -76,7 +76,7 @@ class Batcher:
         self._taken_bytes = 0
 
     def take(self, waiting: Iterable[tuple[T, Sequence[Line], bool]]) -> list[T]:
-        """The next batch. Each item comes with its lines, and with whether it must be sent alone."""
+        """Returns the first items that fit in one batch. `waiting` yields `(item, its lines, must be sent alone)`."""
         batch: list[T] = []
         count = size = 0
 
@@ -130,7 +130,7 @@ async def post_once(
 
     Args:
         is_batch: Whether the caller splits the lines after a `RefusedError`.
-        writer_seq: The number that a pipe gives the first line.
+        writer_seq: The first line's number among the messages of a `pipe` call. A topic accepts each number only once.
     """
     # A retry sends the time since the first attempt as `ageMs`. The node rejects the retry if it may have forgotten the
     # idempotency keys by now, since it could then store duplicates.

@@ -68,7 +68,7 @@ class Queue:
     batcher: Batcher = field(default_factory=Batcher)
     calls: list[Call] = field(default_factory=list)
     topics: Counter[str] = field(default_factory=Counter)
-    """How many of the calls have each topic."""
+    """For each topic, the number of queued calls that publish to it."""
     ending_calls: set[Call] = field(default_factory=set)
     """The calls that end a topic."""
 
@@ -222,7 +222,7 @@ class Queues:
         with self._lock:
             if first.queue is not queue:
                 return
-            # The first call of a queue that was merged into this one may still have a request in flight.
+            # After queues were merged, a later call may still have its own request in flight. End the batch before it.
             waiting = [first, *itertools.takewhile(lambda call: not call.is_sending, queue.calls[1:BATCH_LINES_MAX])]
 
         batch = queue.batcher.take((call, call.lines, False) for call in waiting)

@@ -20,7 +20,7 @@ STREAM_PAUSE = 1.0
 # most once in this many seconds.
 RECHECK_INTERVAL = 5.0
 
-# A request fails at the latest when this many of its tokens were invalid.
+# The maximum number of tokens that one request tries while the broker rejects each as `invalid-token`.
 INVALID_TOKENS_MAX = 4
 
 # How many seconds a stream keeps retrying while the `token` function returns expired tokens. The application may cache
@@ -76,7 +76,7 @@ class Renewal:
         self._recheck_at = time.monotonic() + RECHECK_INTERVAL if self._lacks_token else math.inf
 
     async def has_token_returned(self, seconds: float) -> bool:
-        """Whether the latest attempt was sent while the token was missing, and there is one now."""
+        """Whether the `token` function returns a token again, after it returned `None` for the latest attempt."""
         if time.monotonic() < self._recheck_at:
             return False
 
@@ -150,7 +150,7 @@ class Renewal:
         self._token.discard(self.sent)
 
     def reset(self) -> None:
-        """Makes the next rejection count as the first."""
+        """Forgets this request's earlier rejections, so that it may fetch new tokens again."""
         self._is_renewed = False
         self._tokens_left = INVALID_TOKENS_MAX
         self._expiry_waits = []

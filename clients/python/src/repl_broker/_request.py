@@ -1,4 +1,4 @@
-"""A request with JSON that is safe to repeat at any node."""
+"""Sends idempotent JSON requests, with retries and failover."""
 
 from collections.abc import Mapping
 from typing import TypeVar

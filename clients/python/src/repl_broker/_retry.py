@@ -27,7 +27,7 @@ class Decision:
     another request reaches the broker. `split` sends a batch in smaller requests. `fail` gives up.
     """
     failover: bool = False
-    """Whether the client's other requests avoid the address too."""
+    """Whether to mark the address as failed, so that the retry and the client's other requests prefer another one."""
     new_token: bool = False
     wait: float = 0
     """The minimum delay before the request is sent to the same address again, in seconds."""
@@ -51,7 +51,7 @@ def decide(
         can_renew: Whether the request may fetch a new token now.
         probes: For each probe since the failure, whether it has reached the broker.
         rejections: How many earlier rejections of this request a probe has confirmed.
-        backoff_max: Limits the `Retry-After` of an intermediary, which may name an hour for a fault of seconds.
+        backoff_max: Caps a proxy's `Retry-After`, in seconds. A proxy may ask for an hour's wait after a brief outage.
     """
     status = failure.status
     is_broker_error = is_from_broker(failure.problem)
@@ -91,7 +91,7 @@ def decide(
 
 
 def is_about_token(failure: UnavailableError) -> bool:
-    """Whether another token might be accepted. A topic for which a token has no permission at all is "not found"."""
+    """Whether another token might help. The broker answers `topic-not-found` if a token has no access to the topic."""
     return failure.status in (401, 403) or failure.code == "topic-not-found"
 
 

@@ -25,7 +25,7 @@ from ._retry import Decision, decide
 # The slowest upload that the timeouts allow for: 64 kbit/s.
 SLOWEST_LINK_BYTES_PER_SECOND = 8_000
 
-# After timeouts, a `token` function gets up to this many times the client's `timeout`.
+# The time limit of the `token` function doubles after each timeout, up to this multiple of the client's `timeout`.
 TOKEN_TIMEOUTS_MAX = 3
 
 # The request that tests whether the broker can be reached through a gateway. A health check such as `/livez` would
@@ -120,7 +120,7 @@ class Attempts:
         # The URL of each attempt that a proxy or firewall rejected, although a `PROBE` to that URL reached the broker.
         self._rejections: list[str] = []
         self.had_no_effect = False
-        """Whether the latest attempt has certainly changed nothing."""
+        """Whether the latest attempt has failed in a way that proves that the broker stored nothing."""
 
     def check(self, patience: Patience) -> float:
         """Returns the seconds until the next attempt. Raises the last failure if the retry timeout ends before then."""
@@ -130,8 +130,8 @@ class Attempts:
         if wait >= patience.left or (self._failure and not patience.allows_retries):
             raise self.failure
 
-        # `wait` caps a gateway's `Retry-After`. Still fail early if the uncapped delay exceeds the time left, no
-        # request has ever reached the broker, and the retry would go to the same address.
+        # The client normally retries sooner than a gateway's long `Retry-After` asks. But if the gateway has never let
+        # a request through and would get the retry too, trust the header: fail now if it exceeds the time left.
         is_shut_out = not self._session.has_met_broker and self._url == self._failed_url
         if self._failure and is_shut_out and self._failure.retry_after > patience.left:
             raise self._failure
@@ -169,7 +169,7 @@ class Attempts:
 
         # Buffers and proxies accept a body at once, so a slow upload looks like a slow response. Allow time for it.
         upload_seconds = min(len(request.content) / SLOWEST_LINK_BYTES_PER_SECOND, self._timeout)
-        # A single node gets all remaining time, since a retry would only wait for the same node again.
+        # With only one URL, the attempt gets all remaining time, since a retry would wait for the same node again.
         limit = patience.per_node if len(session.nodes) > 1 else max(patience.per_node, patience.left)
         timeout = httpx.Timeout(min(session.timeout + upload_seconds, limit), connect=min(session.timeout, limit))
 
@@ -190,7 +190,7 @@ class Attempts:
         response = await io.within(patience.left, exchange.open_stream(request), io.close)
         self._session.round_trip = time.monotonic() - self._started_at
 
-        # httpcore looks up the read timeout again when it starts to read the body.
+        # Give the body its own timeout. This works because httpcore looks the value up again before it reads the body.
         response.request.extensions["timeout"]["read"] = silence
         return response
 

@@ -64,7 +64,7 @@ async def read_into(backlog: Backlog, source: object, io: IO) -> None:
 
 
 class Reader:
-    """Copies the pieces of one source to the backlog. It registers all that it opens with `stack`, which closes it."""
+    """Copies the pieces of one source to the backlog. Whatever the reader opens is closed when `stack` exits."""
 
     def __init__(self, backlog: Backlog, io: IO, stack: AsyncExitStack) -> None:
         self._backlog = backlog

@@ -24,7 +24,7 @@ MARGIN_MAX = 5.0
 # start time. One more request is probably faster than downloading the remaining old messages.
 SKIPPED_CHARS_MAX = 32_000
 
-# Without `Repl-Time`, the margin of a repeated request is this multiple of the previous round trip.
+# If a node sends no `Repl-Time` header, a reopened stream asks for this many round trips' worth of extra history.
 ROUND_TRIP_FACTOR = 1.5
 
 # A stream with `tail` that opens within this many seconds is never reopened. Reopening it could deliver more than
@@ -67,7 +67,10 @@ class Start:
 
     @classmethod
     def now(cls, after: str | None, tail: int | None, acknowledged: str) -> "Start | None":
-        """Returns `None` for a fixed start, such as a cursor. `acknowledged` is the cursor of an earlier publish."""
+        """Creates a start relative to this moment. Returns `None` if `after` needs no tracking, as with a cursor.
+
+        `acknowledged` is the cursor of the client's newest acknowledged publish, which is known to precede this moment.
+        """
         if after in (None, "now"):
             return cls(0, tail, acknowledged)
 
@@ -155,7 +158,7 @@ class Start:
             raise Reopen
 
     def note_delivered(self) -> None:
-        """Records that an event was delivered. `note_skipped` then keeps the stream, as a new one might repeat it."""
+        """Stops `note_skipped` from reopening the stream, since that could repeat the event that was just delivered."""
         self._may_skip_ahead = False
 
     def check_tail(self, id: str, created_at: datetime) -> None:

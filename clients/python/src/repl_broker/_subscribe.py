@@ -16,7 +16,7 @@ from ._session import Attempts, Session, log
 from ._sse import Parser, StreamEvent
 from ._start import Reopen, Start
 
-# Missed heartbeats after which a connection counts as dead. One may still be in flight.
+# A connection counts as dead after this many missed heartbeats. A single heartbeat may merely be delayed.
 HEARTBEATS_MISSED_MAX = 2
 
 # A gap lists at most this many topics. If its list is full or empty, any topic may be affected.
