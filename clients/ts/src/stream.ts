@@ -155,7 +155,10 @@ export function openStream(
     // With `gaps=detailed`, a gap says where each topic's loss ends. If subscribers resume from different cursors, the
     // client needs that to tell which of them have missed messages.
     const hasSeveralCursors = stream.replaces.length > 1 || stream.positions.cursors().some((own) => own !== oldest)
-    wantsDetailedGaps = hasSeveralCursors || context.states.expectsGaps
+    // A replacement that polls takes over with its first response. Its second poll may then begin before messages that
+    // the old stream has delivered in the meantime.
+    const mayFallBehind = context.buffering.isPolling && stream.replaces.length > 0
+    wantsDetailedGaps = hasSeveralCursors || mayFallBehind || context.states.expectsGaps
     const gaps = oldest && wantsDetailedGaps ? '&gaps=detailed' : ''
     return streamPath(selection, start, context.user) + versions + gaps
   }

@@ -48,6 +48,7 @@ test('the client keeps its invariants with every feature and fault', {timeout: 0
 test.each([
   ['a proxy that answers 401 ends no subscription once another stream has reached the broker', 12821],
   ["a firewall's rejections don't deny a publish the token that it needs", 5421],
+  ['a replacement that polls reports no gap for what the old stream has delivered', 13549],
 ])('%s', async (_, seed) => {
   expect([...(await search(library, seed, 1)).failures.keys()]).toEqual([])
 })
