@@ -48,7 +48,7 @@ export interface Progress {
   markDone(): void
   /** Throws if the source has reported an error, and has not recovered from it. */
   checkErrors(): void
-  /** Whether a known provider's last event is missing. */
+  /** Whether an LLM response in a recognised format has begun, but lacks its closing event, such as `message_stop`. */
   isUnfinished(): boolean
 }
 

@@ -157,7 +157,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
 
     // A node that has timed out is avoided for the length of a timeout, since trying it again could waste that long.
     if (failover) nodes.failed(node, code === 'timeout' ? timeoutMs : 0)
-    // A rate limit applies to the user on all nodes, so a 429 is no reason to prefer another node.
+    // A 429 is no fault of the node, so it is no reason to prefer another one.
     const isLimited = status === 429
     if (!isLimited) tried.set(url, clock.now() + retryMs)
 

@@ -251,7 +251,7 @@ function exactKey<Row>(row: Row, key: (row: Row) => unknown): unknown {
   return id
 }
 
-/** Whether a key has the digits of a number that is too large to be exact. */
+/** Whether `value` is an integer so large that JavaScript may have rounded it, and `key` contains it as text. */
 function isRoundedIn(key: string, value: unknown): boolean {
   if (!Number.isInteger(value) || Number.isSafeInteger(value)) return false
   return key.includes(`${value}`) || key.includes(`${BigInt(value as number)}`)

@@ -72,7 +72,7 @@ export interface TokenProvider {
   /**
    * Holds the token until the returned function is called, which must happen only once. With `isFresh`, the cached
    * token is dropped now and on release, even if there are other holders. That is used for a client's first `subscribe`
-   * and last `unsubscribe`, which often mark a sign-in and a sign-out.
+   * and last `unsubscribe`, which often mark a sign-in and a sign-out. A `service` token is kept until its renewal.
    */
   hold(isFresh?: boolean): () => void
   /**

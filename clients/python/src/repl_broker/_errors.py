@@ -59,7 +59,7 @@ class UnavailableError(ReplError):
     """A temporary failure. If a publish raises this error, the message may still have been stored."""
 
     retry_after: float = 0
-    """How many seconds the node asked the client to wait before retrying, or 0 if it asked for no delay."""
+    """The seconds to wait before retrying, or 0: what a node or proxy asked for, or the `token` function's backoff."""
 
 
 def failure_of(response: httpx.Response, body: str) -> UnavailableError:
