@@ -158,7 +158,6 @@ struct Inner {
     /// Cancelled once a leader has [contradicted](divergence) this node's history.
     diverged: CancellationToken,
     export_dir: PathBuf,
-    incoming_dir: PathBuf,
     timing: Timing,
     /// Held while a snapshot is fetched and installed, so that only one installation runs at a time.
     snapshot_install_lock: tokio::sync::Mutex<SnapshotReceiver>,
@@ -286,9 +285,8 @@ impl Consensus {
             entries,
             diverged: CancellationToken::new(),
             export_dir,
-            incoming_dir,
             timing,
-            snapshot_install_lock: tokio::sync::Mutex::default(),
+            snapshot_install_lock: SnapshotReceiver::new(incoming_dir).into(),
             membership_lock: tokio::sync::Mutex::default(),
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),

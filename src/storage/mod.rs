@@ -23,7 +23,8 @@ pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
 pub(crate) use store::{
-    DamagedRow, DeadBytes, FrozenRows, Import, SalvagedStore, Staging, VirtualExport, disk_bytes_for_import,
+    DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, SalvagedStore, Staging, VirtualExport,
+    disk_bytes_for_import,
 };
 
 pub use crate::compat::storage::*;

@@ -18,5 +18,6 @@ pub(super) mod rescue;
 #[cfg(test)]
 mod scale_tests;
 pub(super) mod snapshot;
+mod snapshot_stream;
 pub(super) mod state_machine;
 pub(super) mod upkeep;

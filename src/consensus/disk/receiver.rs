@@ -1,44 +1,39 @@
 //! Receives the leader's [snapshots](super::snapshot) on a running node.
 //!
-//! If the disk has room for the worst case, a snapshot is *streamed*: its rows go straight into new segments, so they
-//! are written only once. No manifest lists those segments until the whole snapshot is verified. A failure deletes them,
-//! and after a crash they are orphans, which the next start deletes. An interrupted stream can resume until it
-//! [expires](INTERRUPTED_STREAM_TTL) or the node stops.
+//! If the disk has room for the worst case, a snapshot is [streamed](SnapshotStream): its rows go straight into new
+//! segments, so they are written only once. No manifest lists those segments until the whole snapshot is verified, and
+//! a failure deletes them. An interrupted stream can resume until it [expires](INTERRUPTED_STREAM_TTL). After a
+//! restart, it resumes from the last complete segment in its [journal](ImportJournal).
 //!
 //! With less room, the snapshot is [downloaded to a file](snapshot::receive) first. That writes it twice, but shows
 //! whether its rows fit before they fill the disk.
 
-use std::io::{self, Read};
-use std::path::Path;
-use std::thread;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use tokio::fs;
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::disk_space::space_needed_for_streaming;
 use super::replica::Replica;
 use super::snapshot::{self, ReceivedSnapshot, SnapshotError};
+use super::snapshot_stream::SnapshotStream;
 use crate::consensus::Consensus;
 use crate::consensus::transport::wire::SnapshotOffer;
 use crate::rpc::Peer;
-use crate::storage::Store;
-use crate::task;
+use crate::storage::ImportJournal;
 
-/// How many chunks are fetched ahead while the disk syncs.
-const QUEUED_CHUNKS_MAX: usize = 16;
-
-/// How long a stream is kept after its last chunk. The leader may pause for minutes before it offers a snapshot again.
+/// How long a stream is kept after its last chunk, or after a restart. The leader may pause for minutes before it
+/// offers a snapshot again.
 const INTERRUPTED_STREAM_TTL: Duration = Duration::from_secs(10 * 60);
 
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Consensus {
-    /// Discards an interrupted stream when it expires, or when `stop` is cancelled. A shutdown must wait for this task,
-    /// because a stream keeps the store locked.
+    /// Discards an interrupted stream when it expires, and closes it when `stop` is cancelled. A shutdown must wait for
+    /// this task, because a stream keeps the store locked.
     pub(in crate::consensus) async fn clean_up_snapshot_streams(self, stop: CancellationToken) {
         let receiver = &self.inner.snapshot_install_lock;
         while stop.run_until_cancelled(sleep(EXPIRY_CHECK_INTERVAL)).await.is_some() {
@@ -49,44 +44,54 @@ impl Consensus {
 }
 
 /// Receives one snapshot at a time, and keeps an interrupted one for the next attempt.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::consensus) struct SnapshotReceiver {
+    /// The directory for downloads and journals.
+    dir: PathBuf,
     stream: Option<SnapshotStream>,
+    /// Since when `dir` may hold a journal that no stream uses, such as one from before a restart.
+    journal_unused_since: Option<Instant>,
     is_stopping: bool,
 }
 
 impl SnapshotReceiver {
-    /// Fetches an offered snapshot, verifies it, and stages it in new files of the store. `dir` is the directory for
-    /// downloads. This is safe to cancel.
+    pub(in crate::consensus) fn new(dir: PathBuf) -> Self {
+        Self { dir, stream: None, journal_unused_since: Some(Instant::now()), is_stopping: false }
+    }
+
+    /// Fetches an offered snapshot, verifies it, and stages it in new files of the store. This is safe to cancel.
     pub(in crate::consensus) async fn receive(
         &mut self,
         source: &Peer,
         offer: &SnapshotOffer,
-        dir: &Path,
         replica: &Replica,
     ) -> Result<ReceivedSnapshot, SnapshotError> {
         let stream = match &mut self.stream {
             Some(stream) if stream.digest == offer.digest => stream,
             Some(_) | None => {
-                self.discard().await;
-                let download = snapshot::prepare_download_path(offer, dir).await?;
-                let has_room = replica.store().space()?.free >= space_needed_for_streaming(offer.bytes);
-                if !has_room || fs::try_exists(download).await? {
+                self.close_stream().await;
+                let dir = &self.dir;
+                let path = snapshot::prepare_download_path(offer, dir).await?;
+
+                // The files that are left in the directory are parts of this snapshot.
+                let room = replica.store().space()?.free + file_bytes_in(dir).await?;
+                if room < space_needed_for_streaming(offer.bytes) || fs::try_exists(&path).await? {
                     return snapshot::receive(source, offer, dir, || Ok(replica.store()), replica.disk_space()).await;
                 }
-                self.stream.insert(SnapshotStream::start(offer, replica.store())?)
+                self.stream.insert(SnapshotStream::start(offer, replica.store(), ImportJournal::new(path))?)
             }
         };
 
         if let Err(error) = stream.fetch(source, offer).await {
-            if stream.offset == 0 || self.is_stopping {
-                self.discard().await;
+            if !stream.has_begun() || self.is_stopping {
+                self.close_stream().await;
             }
             return Err(error);
         }
 
         let staged = stream.finish().await;
         self.stream = None;
+        self.discard(ImportJournal::owns).await;
 
         if staged.as_ref().is_err_and(SnapshotError::is_disk_full) {
             replica.disk_space().record_refused_snapshot(offer.bytes);
@@ -94,88 +99,49 @@ impl SnapshotReceiver {
         staged?.check_against(offer)
     }
 
-    /// Gives up an interrupted stream, and waits until its segments are deleted.
-    pub(super) async fn discard(&mut self) {
-        if let Some(mut stream) = self.stream.take() {
-            let staged = stream.finish().await;
-            task::spawn_blocking(move || drop(staged)).await.expect("removing never panics");
-        }
+    /// Gives up any interrupted transfer, and waits until its files are deleted.
+    pub(super) async fn discard_all(&mut self) {
+        self.discard(|_| true).await;
     }
 
     async fn discard_if_expired(&mut self, now: Instant) {
-        if self.stream.as_ref().is_some_and(|stream| now >= stream.last_chunk_at + INTERRUPTED_STREAM_TTL) {
-            self.discard().await;
+        let unused_since = self.stream.as_ref().map(|stream| stream.last_chunk_at).or(self.journal_unused_since);
+        if unused_since.is_some_and(|since| now >= since + INTERRUPTED_STREAM_TTL) {
+            self.discard(ImportJournal::owns).await;
         }
     }
 
-    /// Discards an interrupted stream, and keeps none from now on: a request of the leader may still be queued.
+    /// Closes the stream, and deletes the files in the directory that match `is_unwanted`.
+    async fn discard(&mut self, is_unwanted: fn(&Path) -> bool) {
+        self.close_stream().await;
+        // A failure is ignored here. The transfer of the next snapshot deletes the files too, and reports any error.
+        let _ = snapshot::remove_downloads(&self.dir, is_unwanted).await;
+        self.journal_unused_since = None;
+    }
+
+    /// Closes an interrupted stream, and keeps none open from now on: a request of the leader may still be queued.
     async fn stop(&mut self) {
         self.is_stopping = true;
-        self.discard().await;
-    }
-}
-
-/// A snapshot whose chunks a thread stages as they arrive. If this is dropped, the thread deletes its files and ends.
-#[derive(Debug)]
-struct SnapshotStream {
-    digest: [u8; 32],
-    /// How many bytes were passed to the thread.
-    offset: u64,
-    last_chunk_at: Instant,
-    /// The thread's input, or `None` once it has been closed.
-    chunks: Option<mpsc::Sender<Bytes>>,
-    staged: oneshot::Receiver<Result<ReceivedSnapshot, SnapshotError>>,
-}
-
-impl SnapshotStream {
-    fn start(offer: &SnapshotOffer, store: Store) -> io::Result<Self> {
-        let (chunks, queue) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let (staged_sender, staged) = oneshot::channel();
-
-        // The thread may wait for minutes until a transfer resumes. In Tokio's pool, it would block the runtime's shutdown.
-        thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
-            let staged = ReceivedSnapshot::stream(&store, ChunkReader { queue, chunk: Bytes::new() });
-            drop(store);
-            drop(staged_sender.send(staged));
-        })?;
-        Ok(Self { digest: offer.digest, offset: 0, last_chunk_at: Instant::now(), chunks: Some(chunks), staged })
+        self.close_stream().await;
     }
 
-    /// Passes the remaining chunks to the thread. It stops early if the thread has failed, which [`Self::finish`] reports.
-    async fn fetch(&mut self, source: &Peer, offer: &SnapshotOffer) -> Result<(), SnapshotError> {
-        while self.offset < offer.bytes
-            && let Some(chunks) = &self.chunks
-            && let Ok(slot) = chunks.reserve().await
-        {
-            let chunk = snapshot::fetch_chunk(source, offer, self.offset).await?;
-            self.offset += chunk.len() as u64;
-            self.last_chunk_at = Instant::now();
-            slot.send(chunk);
+    /// Ends the stream, if there is one, but keeps its journal.
+    async fn close_stream(&mut self) {
+        self.journal_unused_since = Some(Instant::now());
+        if let Some(stream) = self.stream.take() {
+            stream.close().await;
         }
-        Ok(())
-    }
-
-    /// Closes the thread's input, and waits for its result.
-    async fn finish(&mut self) -> Result<ReceivedSnapshot, SnapshotError> {
-        self.chunks = None;
-        (&mut self.staged).await.expect("an import never panics").map_err(SnapshotError::in_transfer)
     }
 }
 
-/// Reads a queue of chunks like a file, which ends when the queue is closed. No chunk may be empty.
-struct ChunkReader {
-    queue: mpsc::Receiver<Bytes>,
-    /// The unread part of the current chunk.
-    chunk: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.chunk.is_empty() {
-            self.chunk = self.queue.blocking_recv().unwrap_or_default();
-        }
-        (&mut self.chunk).reader().read(buffer)
+/// The total length of the files in `dir`.
+async fn file_bytes_in(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    let mut files = fs::read_dir(dir).await?;
+    while let Some(file) = files.next_entry().await? {
+        bytes += file.metadata().await?.len();
     }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -194,13 +160,14 @@ mod tests {
     use crate::domain::{Headers, JsonText, NewMessage, Timestamp, TopicName};
     use crate::state::log::{Command, Entry};
     use crate::state::{DedupWindow, Machine, Quotas, rows};
-    use crate::storage::{Change, Row};
+    use crate::storage::{Change, Row, Store};
 
     /// A source's changes to the chunk at an offset.
     type Fault = fn(u64, &mut SnapshotChunk);
 
     const NO_FAULT: Fault = |_, _| {};
     const ONLY_FIRST_CHUNK: Fault = |offset, chunk| drop(chunk.data.take_if(|_| offset > 0));
+    const ONLY_FIRST_SEGMENT: Fault = |offset, chunk| drop(chunk.data.take_if(|_| offset > 18_000_000));
 
     struct Fixture {
         leader: Replica,
@@ -218,8 +185,21 @@ mod tests {
                 Replica::new(Machine::new(), StoreMetadata::default(), store)
             });
             let exports = SnapshotExports::default();
-            let fixture = Self { leader, exports, follower, receiver: SnapshotReceiver::default(), dir };
+            let receiver = SnapshotReceiver::new(dir.path().join("incoming"));
+            let fixture = Self { leader, exports, follower, receiver, dir };
             fixture.publish(1).await;
+            fixture
+        }
+
+        /// A follower that has staged one segment of a snapshot, and whose receiver was then restarted.
+        async fn restarted_in_mid_transfer() -> Self {
+            let mut fixture = Self::new().await;
+            for index in 2..=14 {
+                fixture.publish(index).await;
+            }
+            fixture.receive(ONLY_FIRST_SEGMENT).await.expect_err("it is interrupted");
+            fixture.receiver.stop().await;
+            fixture.receiver = SnapshotReceiver::new(fixture.receiver.dir);
             fixture
         }
 
@@ -227,7 +207,7 @@ mod tests {
         async fn publish(&self, index: u64) {
             let value = JsonText::parse(&format!("\"{}\"", "x".repeat(50_000))).expect("JSON");
             let messages = vec![NewMessage::new(value, Headers::default(), None, None); 30];
-            let topic = TopicName::parse("orders").expect("a name");
+            let topic = TopicName::parse(&format!("orders-{index}")).expect("a name");
             let publish = Command::Publish { topic, messages, create: Some(DefaultSettings::default()) };
             let time = Timestamp::from_millis(index);
             let entry = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
@@ -242,7 +222,7 @@ mod tests {
             let applied = self.leader.last_checkpoint().applied;
             let offer = self.exports.offer(&self.leader, applied).await.expect("exported");
             let source = serve_snapshots(self.exports.clone(), fault).await;
-            Box::pin(self.receiver.receive(&source, &offer, &self.dir.path().join("incoming"), &self.follower)).await
+            Box::pin(self.receiver.receive(&source, &offer, &self.follower)).await
         }
 
         async fn assert_installs(&mut self, fault: Fault) {
@@ -252,6 +232,7 @@ mod tests {
             let rows = |replica: &Replica| replica.store().all().collect::<Result<Vec<Row>, _>>().expect("readable");
             assert!(rows(&self.follower) == rows(&self.leader));
             assert_eq!(self.bytes_in("follower/segments"), self.follower.store().segments_bytes());
+            assert_eq!(self.bytes_in("incoming"), 0);
         }
 
         fn bytes_in(&self, dir: &str) -> u64 {
@@ -275,6 +256,52 @@ mod tests {
         fixture.exports.remove_unread_or_oversized(0);
         assert!(fixture.exports.current().is_none());
         fixture.assert_installs(|offset, _| assert!(offset > 0)).await;
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_resumes_after_a_restart() {
+        let mut fixture = Fixture::restarted_in_mid_transfer().await;
+        // A slow replay requests offset 0 to keep the snapshot alive.
+        fixture.assert_installs(|offset, _| assert!(offset == 0 || offset > 16_000_000)).await;
+    }
+
+    #[tokio::test]
+    async fn a_long_replay_keeps_reading_from_the_source() {
+        let fixture = Fixture::restarted_in_mid_transfer().await;
+        let offer = fixture.exports.offer(&fixture.leader, None).await.expect("exported");
+        let path = snapshot::prepare_download_path(&offer, &fixture.receiver.dir).await.expect("a directory");
+        let mut stream =
+            SnapshotStream::start(&offer, fixture.follower.store(), ImportJournal::new(path)).expect("a thread");
+        stream.last_chunk_at -= snapshot::CHUNK_TIMEOUT;
+
+        let without_first_chunk: Fault = |offset, chunk| drop(chunk.data.take_if(|_| offset == 0));
+        let source = serve_snapshots(fixture.exports.clone(), without_first_chunk).await;
+        assert!(matches!(stream.fetch(&source, &offer).await, Err(SnapshotError::Gone)));
+        assert!(stream.has_begun());
+        stream.close().await;
+    }
+
+    #[tokio::test]
+    async fn a_segment_that_was_damaged_during_a_restart_is_fetched_again() {
+        let mut fixture = Fixture::restarted_in_mid_transfer().await;
+        let files = std::fs::read_dir(&fixture.receiver.dir).expect("a directory").flatten();
+        let segment = files.max_by_key(|file| file.metadata().expect("a file").len()).expect("a segment").path();
+        let mut bytes = std::fs::read(&segment).expect("readable");
+        bytes[1_000_000] ^= 1;
+        std::fs::write(segment, bytes).expect("written");
+
+        assert!(matches!(fixture.receive(NO_FAULT).await, Err(SnapshotError::Damaged)));
+        fixture.assert_installs(NO_FAULT).await;
+    }
+
+    #[tokio::test]
+    async fn the_journal_from_before_a_restart_expires() {
+        let mut fixture = Fixture::restarted_in_mid_transfer().await;
+        fixture.receiver.discard_if_expired(Instant::now()).await;
+        assert!(fixture.bytes_in("incoming") > 0);
+
+        fixture.receiver.discard_if_expired(Instant::now() + INTERRUPTED_STREAM_TTL).await;
+        assert_eq!(fixture.bytes_in("incoming"), 0);
     }
 
     #[tokio::test]

@@ -27,7 +27,7 @@ use crate::consensus::types::SnapshotMeta;
 use crate::platform::STEP_BYTES_MAX;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
-use crate::storage::{self, Import, Space, Store, StoreError};
+use crate::storage::{self, Import, ImportJournal, ResumableImport, Space, Store, StoreError};
 use crate::task;
 
 /// The size of a snapshot chunk. It bounds a transfer's memory, and is small enough to arrive within [`CHUNK_TIMEOUT`]
@@ -87,9 +87,13 @@ impl From<AskError> for SnapshotError {
 }
 
 impl SnapshotError {
-    /// Reports an invalid export as damage in transit, since its source has verified it.
+    /// Reports an invalid export or staged segment as damage to the transfer, since no node's store is at fault.
     pub(super) fn in_transfer(self) -> Self {
-        if matches!(self, Self::Store(StoreError::BadExport { .. })) { Self::Damaged } else { self }
+        if matches!(self, Self::Store(StoreError::BadExport { .. } | StoreError::Damaged { .. })) {
+            Self::Damaged
+        } else {
+            self
+        }
     }
 
     pub(in crate::consensus) fn is_disk_full(&self) -> bool {
@@ -125,8 +129,8 @@ impl ReceivedSnapshot {
     }
 
     /// Verifies and stages a snapshot in one pass over `input`. Does blocking I/O.
-    pub(super) fn stream(store: &Store, input: impl Read) -> Result<Self, SnapshotError> {
-        let staging = store.begin_streamed_import(input)?;
+    pub(super) fn stream(import: ResumableImport<'_>, input: impl Read) -> Result<Self, SnapshotError> {
+        let staging = import.stage(input)?;
         let metadata = loading::validate_import(&staging)?;
         Ok(Self { import: staging.finish()?, metadata })
     }
@@ -157,6 +161,9 @@ pub(super) async fn receive(
     space: &DiskSpace,
 ) -> Result<ReceivedSnapshot, SnapshotError> {
     let path = prepare_download_path(offer, dir).await?;
+    // A download can't use the progress of an interrupted stream, and may need its space.
+    remove_downloads(dir, ImportJournal::owns).await?;
+
     let attempt = async {
         ensure_free_space(space.space_needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
 
@@ -222,20 +229,19 @@ pub(super) async fn wait_for_disk_space(dir: &Path, space: &DiskSpace) {
     }
 }
 
-/// Returns the download path in `dir` for this snapshot, and deletes the partial downloads of other snapshots.
+/// Returns the download path in `dir` for this snapshot, and deletes the files of other snapshots.
 pub(super) async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    let path = dir.join(name);
-    remove_downloads(dir, Some(&path)).await?;
-    Ok(path)
+    remove_downloads(dir, |file| file.file_prefix() != Some(name.as_ref())).await?;
+    Ok(dir.join(name))
 }
 
-/// Deletes the downloaded snapshot files in `dir`, except for `kept`.
-pub(super) async fn remove_downloads(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
+/// Deletes the files of unfinished transfers in `dir` that match `is_unwanted`.
+pub(super) async fn remove_downloads(dir: &Path, is_unwanted: impl Fn(&Path) -> bool) -> io::Result<()> {
     let mut files = fs::read_dir(dir).await?;
     while let Some(file) = files.next_entry().await? {
-        if Some(file.path().as_path()) != kept {
+        if is_unwanted(&file.path()) {
             fs::remove_file(file.path()).await?;
         }
     }

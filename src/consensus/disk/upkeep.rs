@@ -11,8 +11,8 @@ use super::checkpoint::{self, CheckpointOptions};
 use super::plan::{
     FollowerProgress, Headroom, MaintenanceAges, MaintenanceStep, PendingChanges, StorageUsage, is_urgent, plan,
 };
+use super::repair;
 use super::replica::CheckpointError;
-use super::{repair, snapshot};
 use crate::consensus::{Consensus, Inner};
 use crate::domain::LogIndex;
 use crate::storage::{Store, StoreError};
@@ -173,7 +173,7 @@ impl MaintenanceLoop {
     /// Executes one step. A step that rewrites segments may run for `time_slice`, which grows with the time that the
     /// round's earlier steps took, so that slow checkpoints don't starve it.
     async fn run_step(&mut self, step: MaintenanceStep, time_slice: Duration) -> Result<(), CompactionError> {
-        let Inner { log, replica, exports, snapshot_install_lock, incoming_dir, .. } = &*self.consensus.inner;
+        let Inner { log, replica, exports, snapshot_install_lock, .. } = &*self.consensus.inner;
         match step {
             MaintenanceStep::Checkpoint => self.checkpoint().await?,
             MaintenanceStep::RollLog => {
@@ -186,10 +186,7 @@ impl MaintenanceLoop {
             MaintenanceStep::PurgeLog { upto } => self.purge(upto).await?,
             MaintenanceStep::RemoveSnapshotDownloads => {
                 if let Ok(mut receiver) = snapshot_install_lock.try_lock() {
-                    receiver.discard().await;
-                    // A failure to delete leftover downloads is ignored here. The next snapshot transfer deletes them
-                    // too, and reports any error.
-                    let _ = snapshot::remove_downloads(incoming_dir, None).await;
+                    receiver.discard_all().await;
                     self.downloads_cleaned_at = Instant::now();
                 }
             }

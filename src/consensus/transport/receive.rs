@@ -125,7 +125,7 @@ impl Consensus {
 
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
             let has_refused = self.refused_snapshot().is_some();
-            let received = Box::pin(receiver.receive(&source, &offer, &self.inner.incoming_dir, replica)).await;
+            let received = Box::pin(receiver.receive(&source, &offer, replica)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
                 // After this node has rejected a snapshot for lack of space, the leader probes for space by offering
                 // one that doesn't exist. Those failures are expected, and aren't logged.

@@ -168,10 +168,7 @@ impl Directory {
 
     pub(super) fn remove_segment(&self, number: u64) -> Result<(), StoreError> {
         for path in self.segment_paths(number) {
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed.map_err(StoreError::io("cannot remove", &path))?,
-            }
+            remove_file_if_exists(&path).map_err(StoreError::io("cannot remove", &path))?;
         }
         Ok(())
     }
@@ -213,6 +210,13 @@ fn list_numbers(dir: &Path, prefix: &str, suffix: &str) -> io::Result<Vec<u64>> 
         );
     }
     Ok(numbers)
+}
+
+pub(super) fn remove_file_if_exists(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {

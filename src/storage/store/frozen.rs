@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::iter;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ impl Store {
     /// [`StoreError::Replaced`], [`StoreError::Io`].
     pub(crate) fn freeze(&self) -> Result<FrozenRows, StoreError> {
         let _between_commits = self.lock_writer()?;
-        Ok(FrozenRows { contents: self.contents().clone(), topic_row_overrides: None })
+        Ok(FrozenRows::new(self.contents().clone()))
     }
 
     /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and
@@ -78,6 +79,10 @@ impl Store {
 }
 
 impl FrozenRows {
+    pub(super) fn new(contents: Contents) -> Self {
+        Self { contents, topic_row_overrides: None }
+    }
+
     /// Replaces the row of Raft's metadata in the export. The store doesn't change.
     pub(crate) fn set_consensus_row(&mut self, value: Vec<u8>) {
         Arc::make_mut(&mut self.contents.in_sled).insert(vec![RESERVED_CONSENSUS], value.into());
@@ -182,6 +187,17 @@ impl FrozenRows {
 
         let trailer = Mutex::new(Trailer::new());
         Ok(VirtualExport { rows: self, eviction_boundaries, blocks, trailer_offset: offset, trailer })
+    }
+
+    /// Encodes the blocks that these rows fill completely, up to the first row that can't be read. Nothing is trimmed.
+    pub(super) fn into_full_blocks(self) -> impl Iterator<Item = Block> {
+        let mut from = Vec::new();
+        iter::from_fn(move || {
+            let encoded = self.encode_block(&from, |block, key, value| value.map(|value| block.push(key, &value)));
+            let (block, next) = encoded.ok()??;
+            from = next;
+            block.is_full().then_some(block)
+        })
     }
 
     /// Returns the first keys of a range in order, each with its row's size in the export, which is zero if the row is

@@ -8,10 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::commit::WriteState;
-use super::contents::{Contents, ReadRow};
+use super::contents::Contents;
 use super::database::{self, Database, FlushMode};
 use super::directory::Directory;
-use super::export::Reader;
+use super::export::{self, Reader};
+use super::frozen::FrozenRows;
+use super::import_journal::ImportJournal;
 use super::iter::CHUNK_BYTES;
 use super::segment::disk_bytes;
 use super::{Row, Store, StoreError, layout};
@@ -23,35 +25,78 @@ pub(crate) struct Import {
     database: Database,
 }
 
-/// An import whose rows are being written to new segments. Dropping it deletes their files.
-pub(crate) struct Staging<'a> {
+/// An import that keeps a [journal](ImportJournal), with the rows that it has restored from an earlier attempt.
+pub(crate) struct ResumableImport<'a> {
+    store: &'a Store,
+    journal: ImportJournal,
+    restored: Contents,
+}
+
+impl<'a> ResumableImport<'a> {
+    /// Encodes the beginning of the export from the restored rows, so that the caller only has to fetch the rest.
+    pub(crate) fn replay(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let blocks = FrozenRows::new(self.restored.clone()).into_full_blocks();
+        blocks.enumerate().map(|(index, block)| match index {
+            0 => [&export::HEADER, block.bytes()].concat(),
+            _ => block.bytes().to_vec(),
+        })
+    }
+
+    /// Begins to stage the export, which `input` must provide from its first byte. Restored rows aren't written again.
+    ///
+    /// # Errors
+    /// As [`Store::import`].
+    pub(crate) fn stage(self, input: impl Read + 'a) -> Result<Staging<'a>, StoreError> {
+        let mut staging = Staging::new(self.store, Reader::new(self.store.inner.directory.path(), input)?);
+
+        let stager = staging.0.get_mut();
+        if let Some((last, _)) = self.restored.chunk(&layout::all_keys(), true, 1).read().first() {
+            stager.unverified_keys.end = layout::key_after(last);
+        }
+        stager.staged = self.restored;
+        stager.journal = Some(self.journal);
+        Ok(staging)
+    }
+}
+
+/// An import whose rows are being written to new segments. Dropping it deletes their files from the store.
+pub(crate) struct Staging<'a>(RefCell<Stager<'a>>);
+
+/// The state that the iterators of a [`Staging`] share.
+struct Stager<'a> {
     directory: &'a Arc<Directory>,
-    staged: RefCell<Contents>,
-    unstaged: RefCell<Box<dyn Iterator<Item = Result<Row, StoreError>> + 'a>>,
+    /// The rows of the export that haven't been read yet.
+    input: Box<dyn Iterator<Item = Result<Row, StoreError>> + 'a>,
+    staged: Contents,
+    /// The keys of the staged rows that were restored from the journal, and not yet compared with the export.
+    unverified_keys: Range<Vec<u8>>,
+    journal: Option<ImportJournal>,
 }
 
 impl<'a> Staging<'a> {
     fn new(store: &'a Store, reader: Reader<'a, impl Read + 'a>) -> Self {
-        Self {
+        Self(RefCell::new(Stager {
             directory: &store.inner.directory,
-            staged: RefCell::default(),
-            unstaged: RefCell::new(Box::new(reader.rows())),
-        }
+            input: Box::new(reader.rows()),
+            staged: Contents::default(),
+            unverified_keys: Range::default(),
+            journal: None,
+        }))
     }
 
     /// Iterates over all rows in ascending key order. It stages them on demand, and reads each segment back while that
     /// is still in the page cache. Several iterators may be in use at once. After an error, the import must be dropped.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Result<Row, StoreError>> {
         let mut unread_keys = layout::all_keys();
-        let mut read_ahead = Vec::<ReadRow>::new().into_iter();
+        let mut read_ahead = Vec::<Row>::new().into_iter();
         iter::from_fn(move || {
             if read_ahead.as_slice().is_empty() {
-                match self.read_chunk(&mut unread_keys) {
+                match self.0.borrow_mut().read_chunk(&mut unread_keys) {
                     Ok(rows) => read_ahead = rows.into_iter(),
                     Err(error) => return Some(Err(error)),
                 }
             }
-            read_ahead.next().map(|(key, value)| Ok((key, value?)))
+            read_ahead.next().map(Ok)
         })
     }
 
@@ -60,26 +105,53 @@ impl<'a> Staging<'a> {
     /// # Errors
     /// As [`Store::import`].
     pub(crate) fn finish(self) -> Result<Import, StoreError> {
-        let mut contents = self.staged.into_inner();
-        contents.add_rows(self.directory, self.unstaged.into_inner())?;
-        let database = Database::create(&self.directory.temporary_path(), FlushMode::Synced, &contents)?;
-        Ok(Import { contents, database })
-    }
+        let mut stager = self.0.into_inner();
+        while !stager.unverified_keys.is_empty() {
+            stager.read_chunk(&mut stager.unverified_keys.clone())?;
+        }
+        while stager.stage_segment()? {}
 
+        let database = Database::create(&stager.directory.temporary_path(), FlushMode::Synced, &stager.staged)?;
+        Ok(Import { contents: stager.staged, database })
+    }
+}
+
+impl Stager<'_> {
     /// Reads the first rows of `keys`, and removes them from that range. The result is empty at the end of the export.
-    fn read_chunk(&self, keys: &mut Range<Vec<u8>>) -> Result<Vec<ReadRow>, StoreError> {
-        let mut staged = self.staged.borrow_mut();
+    fn read_chunk(&mut self, keys: &mut Range<Vec<u8>>) -> Result<Vec<Row>, StoreError> {
         loop {
-            let rows = staged.chunk(keys, false, CHUNK_BYTES).read();
+            let rows = self.staged.chunk(keys, false, CHUNK_BYTES).read();
             if let Some((last, _)) = rows.last() {
                 keys.start = layout::key_after(last);
-                return Ok(rows);
+                return rows.into_iter().map(|(key, value)| self.verify_if_restored((key, value?))).collect();
             }
 
-            if !staged.add_segment(self.directory, &mut *self.unstaged.borrow_mut())? {
+            if !self.stage_segment()? {
                 return Ok(Vec::new());
             }
         }
+    }
+
+    /// Compares a restored row with the next row of the export, so that the export's digest covers it too.
+    fn verify_if_restored(&mut self, row: Row) -> Result<Row, StoreError> {
+        let (key, _) = &row;
+        if self.unverified_keys.contains(key) {
+            if self.input.next().transpose()?.as_ref() != Some(&row) {
+                let what = "it differs from the part that was imported earlier".to_owned();
+                return Err(StoreError::BadExport { file: self.directory.path().to_owned(), what });
+            }
+            self.unverified_keys.start = layout::key_after(key);
+        }
+        Ok(row)
+    }
+
+    /// Writes rows until a segment is full, or the export ends. Returns whether there were any.
+    fn stage_segment(&mut self) -> Result<bool, StoreError> {
+        let has_added = self.staged.add_segment(self.directory, &mut self.input)?;
+        if has_added && let Some(journal) = &mut self.journal {
+            journal.record(&self.staged);
+        }
+        Ok(has_added)
     }
 }
 
@@ -118,12 +190,10 @@ impl Store {
         Staging::new(self, Reader::open(file)?.with_hole_punching()?).finish()
     }
 
-    /// Begins to import an export that is read from `input`, without changing the store or delaying a commit.
-    ///
-    /// # Errors
-    /// As [`Self::import`].
-    pub(crate) fn begin_streamed_import<'a>(&'a self, input: impl Read + 'a) -> Result<Staging<'a>, StoreError> {
-        Ok(Staging::new(self, Reader::new(self.inner.directory.path(), input)?))
+    /// Begins an import, or resumes the one that `journal` has recorded, without changing the store or delaying a commit.
+    pub(crate) fn begin_resumable_import(&self, mut journal: ImportJournal) -> ResumableImport<'_> {
+        let restored = journal.restore(&self.inner.directory);
+        ResumableImport { store: self, journal, restored }
     }
 
     /// Atomically replaces the store with a staged import, and returns the new store. This needs no disk space.

@@ -291,6 +291,10 @@ impl Segment {
         self.file.paths.len() as u64
     }
 
+    pub(super) fn paths(&self) -> &[PathBuf] {
+        &self.file.paths
+    }
+
     pub(super) fn rows(&self) -> usize {
         self.offsets.len() - 1
     }
@@ -327,9 +331,13 @@ impl Segment {
         self.file.keep_on_drop.store(true, Ordering::Relaxed);
     }
 
+    pub(super) fn delete_files_on_drop(&self) {
+        self.file.keep_on_drop.store(false, Ordering::Relaxed);
+    }
+
     /// Marks the files for deletion, which happens when the last reader drops the segment.
     pub(super) fn retire(&self, unswept_since: Instant) {
-        self.file.keep_on_drop.store(false, Ordering::Relaxed);
+        self.delete_files_on_drop();
         self.file
             .directory
             .retired_segments()

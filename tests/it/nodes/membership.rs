@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{
-    Cluster, FsyncFaults, Proxy, ReservedAddress, STABLE_LEADER, Subscriber, Subscription, copy_dir, wait_until,
+    Cluster, Proxy, ReservedAddress, STABLE_LEADER, Subscriber, Subscription, copy_dir, wait_until,
 };
 use crate::support::topics::{SMALL_CHECKPOINTS, publish_until_purged};
 
@@ -460,49 +460,6 @@ async fn a_node_restored_from_an_older_copy_catches_up() {
     messages.extend(client.publish_all(cluster.url(restored), "orders", 30..40).await);
     cluster.wait_until_replicated("orders", &messages).await;
     assert!(cluster.nodes.iter_mut().all(|node| node.is_running()));
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_node_survives_a_kill_at_every_sync_of_a_snapshot() {
-    let mut cluster = Cluster::with(3, &[&SMALL_CHECKPOINTS[..], &STABLE_LEADER].concat()).await;
-    let client = cluster.client.clone();
-    let leader = cluster.leader().await;
-    let follower = (leader + 1) % 3;
-    client.ensure_topic_with_retention(cluster.url(leader), "busy", 10).await;
-    client.ensure_topic(cluster.url(leader), "quiet").await;
-    let quiet = client.publish_all(cluster.url(leader), "quiet", 0..20).await;
-    cluster.wait_until_replicated("quiet", &quiet).await;
-
-    cluster.nodes[follower].stop().await;
-    let last = client.metric(cluster.url(leader), "repl_raft_last_log_index").await.expect("a number");
-    publish_until_purged(&cluster, leader, "busy", last + 1).await;
-    let busy = client.messages(cluster.url(leader), "busy").await.expect("a page");
-
-    let fsync = FsyncFaults::new(&cluster.path(""));
-    let node = &mut cluster.nodes[follower];
-    node.set_fsync_faults(fsync.clone());
-    for call in 1.. {
-        assert!(call < 100, "{}", node.log());
-        fsync.kill_at(call);
-        node.spawn();
-        let has_caught_up = wait_until("the node has caught up or was killed", async || {
-            if !node.is_running() {
-                return Some(false);
-            }
-            (client.metric(node.url(), "repl_raft_purged_index").await? > last).then_some(true)
-        });
-        if has_caught_up.await {
-            break;
-        }
-    }
-
-    node.kill();
-    fsync.restore();
-    node.start().await;
-    assert!(!node.log().contains("the checkpoint is lost"), "{}", node.log());
-    cluster.wait_until_replicated("quiet", &quiet).await;
-    cluster.wait_until_replicated("busy", &busy).await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod bootstrap;
 mod bootstrap_mistakes;
 mod drain;
 mod ephemeral;
+mod interrupted_snapshots;
 mod lifecycle;
 mod membership;
 mod planned_stop;

@@ -161,7 +161,7 @@ impl SegmentUsage {
     }
 
     /// Encodes the segment's manifest record. Returns `None` if the segment has no live rows.
-    fn manifest_record(&self) -> Option<Arc<[u8]>> {
+    pub(super) fn manifest_record(&self) -> Option<Arc<[u8]>> {
         if self.live_rows == 0 {
             return None;
         }
