@@ -73,7 +73,7 @@ pub(super) async fn serve_snapshots(exports: SnapshotExports, alter: fn(u64, &mu
         let mut connection = Connection::accept(&endpoint(1), stream, |_| None).await.expect("a peer");
         while let Some(request) = connection.next_request().await {
             let read: ReadSnapshot = codec::decode(&request.payload).expect("a request");
-            let mut chunk = exports.read(&read).await.expect("readable");
+            let mut chunk = exports.read(&read).await;
             alter(read.offset, &mut chunk);
             request.replier.respond(codec::encode(&chunk)).expect("within the size limit");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::replica::Replica;
@@ -21,6 +21,8 @@ use crate::task;
 /// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages
 /// that were deleted after it keep their disk space.
 const UNREAD_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
+
+const GONE: SnapshotChunk = SnapshotChunk { data: None, crc32c: 0 };
 
 /// The snapshots that other nodes are reading, oldest first. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -233,14 +235,15 @@ impl SnapshotExports {
         Ok(offer)
     }
 
-    pub(in crate::consensus) async fn read(&self, request: &ReadSnapshot) -> Result<SnapshotChunk, StoreError> {
+    /// Reads a chunk, which has no data if the snapshot is gone or can't be read.
+    pub(in crate::consensus) async fn read(&self, request: &ReadSnapshot) -> SnapshotChunk {
         let content =
             self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
                 exported.last_used = Instant::now();
                 exported.download = DownloadProgress::UnderWay;
                 Arc::clone(&exported.content)
             });
-        let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
+        let Some(content) = content else { return GONE };
         self.record_activity();
 
         let _reading = self.chunk_read_lock.lock().await;
@@ -251,7 +254,16 @@ impl SnapshotExports {
             let forget = |_: &StoreError| exports.lock().retain(|exported| !Arc::ptr_eq(&exported.content, &content));
             content.read(offset, CHUNK_BYTES / 2).inspect_err(forget)
         });
-        let mut data = read.await.expect("reading never panics")?;
+        let mut data = match read.await.expect("reading never panics") {
+            Ok(data) => data,
+            Err(error) => {
+                warn!(
+                    error = &error as &dyn std::error::Error,
+                    "can't read the snapshot that another node is fetching"
+                );
+                return GONE;
+            }
+        };
         data.truncate(CHUNK_BYTES);
 
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
@@ -259,7 +271,7 @@ impl SnapshotExports {
             exported.download = if has_more { DownloadProgress::UnderWay } else { DownloadProgress::Finished };
             *self.partly_read.lock().expect(NOT_POISONED) = if has_more { Some(exported.offer.clone()) } else { None };
         }
-        Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
+        SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) }
     }
 
     /// Whether the log still has all entries that follow the snapshot.
@@ -367,7 +379,7 @@ mod tests {
         let transfer = exports.begin_transfer();
         let digest = exports.offer(&replica, applied).await.expect("exported").digest;
         pass(3).await;
-        assert!(exports.read(&ReadSnapshot { digest, offset: 0 }).await.expect("readable").data.is_some());
+        assert!(exports.read(&ReadSnapshot { digest, offset: 0 }).await.data.is_some());
         pass(5).await;
         assert!(exports.current().is_none() && exports.is_follower_catching_up());
         transfer.complete();

@@ -306,7 +306,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_verified_offer_reads_the_messages_first() {
-        let fixture = Fixture::new().await;
+        let mut fixture = Fixture::new().await;
         for file in std::fs::read_dir(fixture.dir.path().join("leader/segments")).expect("a directory") {
             let file = file.expect("a file");
             let holds_messages = file.metadata().expect("a file").len() > 50_000;
@@ -316,6 +316,7 @@ mod tests {
         }
 
         fixture.exports.offer(&fixture.leader, None).await.expect("no message is read");
+        assert!(matches!(fixture.receive(NO_FAULT).await, Err(SnapshotError::Gone)));
         fixture.exports.offer_verified(&fixture.leader, None).await.expect_err("the messages are lost");
     }
 

@@ -364,7 +364,7 @@ mod tests {
         let exports = SnapshotExports::default();
         exports.offer(&replica, applied).await.expect("exported");
         let offer = exports.offer(&replica, newer).await.expect("the newest that it has");
-        let chunk = exports.read(&ReadSnapshot { digest: offer.digest, offset: 0 }).await.expect("the file exists");
+        let chunk = exports.read(&ReadSnapshot { digest: offer.digest, offset: 0 }).await;
         assert_eq!(chunk.data.map(|data| data.len() as u64), Some(offer.bytes));
     }
 }

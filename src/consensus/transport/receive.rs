@@ -73,7 +73,7 @@ impl Consensus {
             RaftCall::OpenSnapshot(OpenSnapshot { purged }, respond) => {
                 respond(&self.offer_snapshot(purged).await.map_err(|error| error.to_string()))
             }
-            RaftCall::ReadSnapshot(request, respond) => respond(&self.inner.exports.read(&request).await.ok()?),
+            RaftCall::ReadSnapshot(request, respond) => respond(&self.inner.exports.read(&request).await),
             RaftCall::DescribeStore(_, respond) => respond(&self.describe_store().await),
             RaftCall::Identify(_, respond) => respond(&self.inner.member.peer),
         })
