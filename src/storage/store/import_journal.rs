@@ -23,7 +23,7 @@ use tracing::warn;
 
 use super::contents::Contents;
 use super::directory::{Directory, remove_file_if_exists};
-use super::segments::Segments;
+use super::segments::{SegmentUsage, Segments};
 use super::{FORMAT_VERSION, Row};
 
 const EXTENSION: &str = "staged";
@@ -112,6 +112,8 @@ impl ImportJournal {
                 manifest.insert(self.last_segment, manifest_record.into());
                 for path in directory.segment_paths(self.last_segment).iter().take(file_count) {
                     fs::hard_link(self.next_link_path(), path)?;
+                    // The file may be a fresh copy, if the data directory was moved to another volume.
+                    File::open(path)?.sync_data()?;
                 }
             }
             in_sled = record.in_sled;
@@ -126,8 +128,12 @@ impl ImportJournal {
         if let Some(unreadable) = segments.unreadable.pop() {
             return Err(io::Error::other(unreadable.why));
         }
-        for usage in segments.all() {
-            usage.segment.delete_files_on_drop();
+        for SegmentUsage { segment, .. } in segments.all() {
+            segment.delete_files_on_drop();
+            segment.compare_files().map_err(io::Error::other)?;
+            if segment.damage().is_hidden_by_redundancy() {
+                return Err(io::Error::other("a segment's copy or table of contents is damaged"));
+            }
         }
 
         let in_sled = in_sled.into_iter().map(|(key, value)| (key, value.into())).collect();
@@ -193,6 +199,7 @@ mod tests {
     use super::super::{Change, Import, Store, StoreError};
     use super::*;
     use crate::fuzz::{Target, tmpfs_dir};
+    use crate::state::rows::METADATA_KEY_BYTES;
 
     const LAST_ROW_OF_FIRST_SEGMENT: u64 = ROWS_MAX as u64 - 1;
 
@@ -291,6 +298,17 @@ mod tests {
             fixture.assert_fails(50);
             fixture.assert_completes(32);
         }
+    }
+
+    #[test]
+    fn an_import_starts_over_if_the_copy_of_a_segment_is_damaged() {
+        let fixture = Fixture::new();
+        let ticket = Change::Put { key: vec![6; METADATA_KEY_BYTES], value: vec![7] };
+        fixture.source.commit([ticket]).expect("commits");
+        fixture.import(&fixture.open_target(), 100).0.expect("staged");
+
+        flip_a_bit(&fixture.path("id.5.staged"), |_| 0);
+        assert_eq!(fixture.import(&fixture.open_target(), 100).1, 0);
     }
 
     #[test]
