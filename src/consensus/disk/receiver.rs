@@ -66,6 +66,11 @@ impl SnapshotReceiver {
         offer: &SnapshotOffer,
         replica: &Replica,
     ) -> Result<ReceivedSnapshot, SnapshotError> {
+        // The leader may send a probe after any failed attempt. That must not discard the attempt's progress.
+        if offer.is_probe() && self.has_room_to_resume(offer, replica).await? {
+            return Err(SnapshotError::Gone);
+        }
+
         let stream = match &mut self.stream {
             Some(stream) if stream.digest == offer.digest => stream,
             Some(_) | None => {
@@ -73,9 +78,9 @@ impl SnapshotReceiver {
                 let dir = &self.dir;
                 let path = snapshot::prepare_download_path(offer, dir).await?;
 
-                // The files that are left in the directory are parts of this snapshot.
-                let room = replica.store().space()?.free + file_bytes_in(dir).await?;
-                if room < space_needed_for_streaming(offer.bytes) || fs::try_exists(&path).await? {
+                let has_room = replica.store().space()?.free >= space_needed_for_streaming(offer.bytes)
+                    || self.has_room_to_resume(offer, replica).await?;
+                if !has_room || fs::try_exists(&path).await? {
                     return snapshot::receive(source, offer, dir, || Ok(replica.store()), replica.disk_space()).await;
                 }
                 self.stream.insert(SnapshotStream::start(offer, replica.store(), ImportJournal::new(path))?)
@@ -97,6 +102,14 @@ impl SnapshotReceiver {
             replica.disk_space().record_refused_snapshot(offer.bytes);
         }
         staged?.check_against(offer)
+    }
+
+    /// Whether a transfer has begun, and the rest of it is likely to fit on the disk.
+    async fn has_room_to_resume(&self, offer: &SnapshotOffer, replica: &Replica) -> Result<bool, SnapshotError> {
+        let received_bytes = file_bytes_in(&self.dir).await.unwrap_or(0);
+        let has_begun = received_bytes > 0 || self.stream.is_some();
+        let room = replica.store().space()?.free + received_bytes;
+        Ok(has_begun && room >= replica.disk_space().space_needed_for_snapshot(offer.bytes))
     }
 
     /// Gives up any interrupted transfer, and waits until its files are deleted.
@@ -263,6 +276,20 @@ mod tests {
         let mut fixture = Fixture::restarted_in_mid_transfer().await;
         // A slow replay requests offset 0 to keep the snapshot alive.
         fixture.assert_installs(|offset, _| assert!(offset == 0 || offset > 16_000_000)).await;
+    }
+
+    #[tokio::test]
+    async fn a_probe_discards_an_interrupted_snapshot_only_if_there_is_no_room() {
+        let mut fixture = Fixture::restarted_in_mid_transfer().await;
+        let offer = fixture.exports.offer(&fixture.leader, None).await.expect("exported");
+        let source = serve_snapshots(fixture.exports.clone(), NO_FAULT).await;
+
+        for (bytes, is_too_large) in [(offer.bytes, false), (u64::MAX, true)] {
+            let probe = SnapshotOffer { bytes, digest: SnapshotOffer::PROBE_DIGEST, ..offer.clone() };
+            let received = Box::pin(fixture.receiver.receive(&source, &probe, &fixture.follower)).await;
+            assert_eq!(received.expect_err("it doesn't exist").is_disk_full(), is_too_large);
+            assert_eq!(fixture.bytes_in("incoming") == 0, is_too_large);
+        }
     }
 
     #[tokio::test]

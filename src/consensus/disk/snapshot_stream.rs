@@ -73,6 +73,8 @@ impl SnapshotStream {
         self.wait_for_replay(source, offer).await?;
         if self.has_begun() {
             info!(offset = self.offset(), bytes = offer.bytes, "resuming a snapshot transfer");
+        } else if !offer.is_probe() {
+            info!(bytes = offer.bytes, "starting a snapshot transfer");
         }
 
         while self.offset() < offer.bytes

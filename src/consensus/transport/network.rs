@@ -23,7 +23,9 @@ use super::call::{AskError, Call};
 use super::latency::NetworkLatency;
 use super::peers::Peers;
 use super::piggyback::CommitPiggyback;
-use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timestamped, TransferLeader};
+use super::wire::{
+    Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, SnapshotOffer, Timestamped, TransferLeader,
+};
 use crate::consensus::disk::disk_space::scale_by_ratio;
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
@@ -239,7 +241,7 @@ impl Connection {
     async fn wait_for_disk_space(&self, mut refused: InstallSnapshot, store_bytes_at_export: u64) {
         let bytes = refused.offer.bytes;
         let begun = Instant::now();
-        refused.offer.digest = [0; 32];
+        refused.offer.digest = SnapshotOffer::PROBE_DIGEST;
 
         // The wait only serves to avoid the cost of a new export. So it ends if an exported snapshot exists: the leader
         // can offer that snapshot again for free, and the follower can resume its download.

@@ -19,7 +19,6 @@ use super::wire::{
     TransferLeader,
 };
 use crate::consensus::Consensus;
-use crate::consensus::disk::snapshot::SnapshotError;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::runtime::RaftInstant;
 use crate::consensus::types::{Raft, TypeConfig, Vote};
@@ -127,9 +126,9 @@ impl Consensus {
             let has_refused = self.refused_snapshot().is_some();
             let received = Box::pin(receiver.receive(&source, &offer, replica)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
-                // After this node has rejected a snapshot for lack of space, the leader probes for space by offering
-                // one that doesn't exist. Those failures are expected, and aren't logged.
-                if !(has_refused && (error.is_disk_full() || matches!(error, SnapshotError::Gone))) {
+                // A probe always fails, and a lack of space is logged only once.
+                let is_expected = if error.is_disk_full() { has_refused } else { offer.is_probe() };
+                if !is_expected {
                     warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
                 }
                 error.to_string()

@@ -276,6 +276,15 @@ pub(crate) struct SnapshotOffer {
     pub(crate) digest: [u8; 32],
 }
 
+impl SnapshotOffer {
+    /// The digest of a snapshot that doesn't exist. A leader offers it to find out whether a follower has room.
+    pub(crate) const PROBE_DIGEST: [u8; 32] = [0; 32];
+
+    pub(crate) fn is_probe(&self) -> bool {
+        self.digest == Self::PROBE_DIGEST
+    }
+}
+
 /// The leader tells a follower that lags behind to fetch and install a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct InstallSnapshot {
