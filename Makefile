@@ -166,11 +166,12 @@ bench: ## Compare with other brokers, and show which performance targets are met
 	$(BENCH) targets $(if $(REPORT),--report $(REPORT)) $(ARGS)
 
 # Existing programs: make bench-released OLD_PROGRAM=path/to/repl PROGRAM=path/to/repl. A part: SITUATIONS="guests pause".
+# Random situations instead of the fixed ones: SEED=2.
 bench-released: ## Compare today's release build with that of FROM under stress, and mark what is clearly worse (needs root; at most 20 minutes)
 	$(if $(OLD_PROGRAM),,tests/verify/build-revision $(FROM) $(TARGET)/bench-released release)
 	$(CARGO) build --release --locked --workspace $(if $(PROGRAM),--bin repl-bench,--bins)
 	"$(TARGET)/release/repl-bench" released --old "$(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl)" \
-		$(if $(PROGRAM),--repl "$(PROGRAM)") $(addprefix --situations=,$(SITUATIONS)) $(ARGS)
+		$(if $(PROGRAM),--repl "$(PROGRAM)") $(addprefix --situations=,$(SITUATIONS)) $(addprefix --seed=,$(SEED)) $(ARGS)
 
 bench-production: ## The same, for only the loads of browsers: TLS, HTTP/2, tokens, a topic for each user (some 7 minutes)
 	-bench/peers/install nchan centrifugo

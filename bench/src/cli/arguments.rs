@@ -204,7 +204,8 @@ pub(super) fn command() -> Command {
             value_bytes("150"),
         ]),
         Command::new("stress").about("What a short disturbance costs users, publishers and the application").args([
-            some_of("scenarios", &stress::Scenario::ALL, stress::Scenario::name, "The disturbances"),
+            some_of("scenarios", &stress::Scenario::FIXED, stress::Scenario::name, "The disturbances"),
+            seed("Play one random scenario, which this number determines", u64::MAX).conflicts_with("scenarios"),
             seconds("patience", "15", "Seconds to wait for all to be normal again"),
             count("scale-down", "1", "Divide the numbers of users and all times by N, for a quick test"),
         ]),
@@ -231,7 +232,8 @@ pub(super) fn command() -> Command {
             ]),
         Command::new("released").about("Compare --repl with an older build, and mark what is clearly worse").args([
             file("old", "The repl program to compare with").required(true),
-            some_of("situations", &Situation::ALL, |situation| situation.name, "What to compare"),
+            situations_argument(),
+            seed("Draw random situations until the time limit", Situation::SEED_MAX).conflicts_with("situations"),
             seconds("time-limit", "1200", "Repeat no situation that would end later than this after the start"),
         ]),
         Command::new("targets").about("Run everything, and compare it with the performance targets").args([
@@ -323,6 +325,21 @@ fn systems_argument(default: &'static str) -> Arg {
     argument("systems", default, "Systems to measure, or `all`; those not installed are skipped", parse)
         .value_name("NAME,…")
         .value_delimiter(',')
+}
+
+fn situations_argument() -> Arg {
+    Arg::new("situations")
+        .long("situations")
+        .help("What to compare: the names of fixed situations, or the numbers of drawn ones")
+        .value_name("NAME,…")
+        .value_delimiter(',')
+        .action(ArgAction::Append)
+        .value_parser(Situation::parse)
+        .default_values(Situation::fixed_names())
+}
+
+fn seed(help: &'static str, max: u64) -> Arg {
+    Arg::new("seed").long("seed").value_name("N").value_parser(value_parser!(u64).range(..=max)).help(help)
 }
 
 fn file(name: &'static str, help: &'static str) -> Arg {

@@ -188,7 +188,7 @@ pub(crate) fn parse() -> Invocation {
             cpu_limit: matches.get_one("cpu-limit").copied(),
             event_sources: Percent(one(matches, "event-sources")),
             leavers: Percent(one(matches, "leavers")),
-            application: Capacity { workers: one(matches, "auth-workers"), call_seconds: one(matches, "auth-seconds") },
+            application: Capacity::constant(one(matches, "auth-workers"), one(matches, "auth-seconds")),
             rate: one(matches, "rate"),
             group_rate: one(matches, "group-rate"),
             keep_alive_seconds: one(matches, "keep-alive"),
@@ -206,7 +206,10 @@ pub(crate) fn parse() -> Invocation {
         }),
         "stress" => Mode::Stress(stress::Options {
             setup: Setup { clients: Clients { tokens: true, ..Clients::default() }, ..setup },
-            scenarios: many(matches, "scenarios"),
+            scenarios: match matches.get_one("seed") {
+                Some(seed) => vec![stress::Scenario::Drawn(*seed)],
+                None => many(matches, "scenarios"),
+            },
             patience_seconds: one(matches, "patience"),
             scale_divisor: one(matches, "scale-down"),
         }),
@@ -233,6 +236,7 @@ pub(crate) fn parse() -> Invocation {
             new: setup.repl.clone(),
             setup,
             situations: many(matches, "situations"),
+            seed: matches.get_one("seed").copied(),
             time_limit_seconds: one(matches, "time-limit"),
         }),
         _ => Mode::Targets(targets::Options {

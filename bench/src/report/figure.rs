@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     /// CPU time or bytes.
     Cost,
     MedianMs,
-    /// A 99th percentile or a maximum.
+    /// A 99th percentile, a maximum, or any latency of an overloaded node.
     TailMs,
     Seconds,
     /// A number or a percentage of events that are normal under stress, such as retries.

@@ -223,7 +223,7 @@ impl Table {
     }
 
     /// Aligns this many of the first columns to the left in plain text.
-    fn with_text_columns(self, text_columns: usize) -> Self {
+    pub(crate) fn with_text_columns(self, text_columns: usize) -> Self {
         Self { text_columns, ..self }
     }
 

@@ -3,6 +3,8 @@
 //! A call occupies a worker even if the node has stopped waiting for it. The work is simulated with a timer, so the
 //! application's capacity doesn't depend on how busy the machine is.
 
+use std::collections::HashSet;
+use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,10 +34,13 @@ pub(crate) struct Application {
     queue: Arc<Mutex<Queue>>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Capacity {
     pub(crate) workers: usize,
+    /// The average time for which a call occupies a worker.
     pub(crate) call_seconds: f64,
+    /// The share by which a call's time may differ from the average, in either direction.
+    pub(crate) spread: f64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -47,10 +52,12 @@ pub(crate) struct Usage {
 
 #[derive(Debug)]
 struct Queue {
-    call_time: Duration,
+    capacity: Capacity,
     /// When each worker will have finished its calls.
     busy_until: Vec<Instant>,
     usage: Usage,
+    /// The signed-in users whom the application has identified.
+    identified: HashSet<String>,
 }
 
 impl Application {
@@ -67,28 +74,46 @@ impl Application {
     pub(crate) fn usage(&self) -> Usage {
         lock(&self.queue).usage
     }
+
+    /// How many different sessions the application has checked.
+    pub(crate) fn checked_sessions(&self) -> usize {
+        lock(&self.queue).identified.len()
+    }
 }
 
 impl Capacity {
+    /// An application whose calls all take the same time.
+    pub(crate) fn constant(workers: usize, call_seconds: f64) -> Self {
+        Self { workers, call_seconds, spread: 0.0 }
+    }
+
     /// The time that the application needs to check each user once.
     pub(crate) fn minimum_seconds(self, users: usize) -> f64 {
         to_f64(users.div_ceil(self.workers) as u64) * self.call_seconds
     }
+
+    /// The time of a call, from the shortest at a `quantile` of 0 to the longest at 1.
+    fn call_time(self, quantile: f64) -> Duration {
+        Duration::from_secs_f64(self.call_seconds * (1.0 + self.spread * (2.0 * quantile - 1.0)))
+    }
+}
+
+impl fmt::Display for Capacity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [shortest, longest] = [0.0, 1.0].map(|quantile| self.call_time(quantile).as_millis());
+        write!(f, "{} workers and calls of {shortest} to {longest} ms", self.workers)
+    }
 }
 
 impl Queue {
-    fn new(Capacity { workers, call_seconds }: Capacity, now: Instant) -> Self {
-        Self {
-            call_time: Duration::from_secs_f64(call_seconds),
-            busy_until: vec![now; workers],
-            usage: Usage::default(),
-        }
+    fn new(capacity: Capacity, now: Instant) -> Self {
+        Self { capacity, busy_until: vec![now; capacity.workers], usage: Usage::default(), identified: HashSet::new() }
     }
 
     /// Gives a call to the worker that is free first, and returns when it will be answered.
     fn push(&mut self, now: Instant) -> Instant {
         let done = self.busy_until.iter_mut().min().expect("there is a worker");
-        *done = now.max(*done) + self.call_time;
+        *done = now.max(*done) + self.capacity.call_time(fastrand::f64());
         self.usage.calls += 1;
         self.usage.longest_response_seconds = self.usage.longest_response_seconds.max((*done - now).as_secs_f64());
         *done
@@ -101,6 +126,8 @@ async fn identify(State(queue): State<Arc<Mutex<Queue>>>, headers: HeaderMap) ->
 
     let user = headers.get(COOKIE).and_then(|cookie| cookie.to_str().ok()?.strip_prefix("session="));
     let user = user.ok_or(StatusCode::UNAUTHORIZED)?;
+    lock(&queue).identified.insert(user.to_owned());
+
     let expiry = Timestamp::now().as_second() + CLAIMS_LIFE_SECONDS;
     Ok(json!({ "sub": user, "exp": expiry, "repl": { "subscribe": ["user:*", "group:*"] } }).to_string())
 }
@@ -111,7 +138,7 @@ mod tests {
 
     #[test]
     fn calls_queue_for_a_worker_and_idle_time_adds_no_capacity() {
-        let capacity = Capacity { workers: 2, call_seconds: 1.0 };
+        let capacity = Capacity::constant(2, 1.0);
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut queue = Queue::new(capacity, start);

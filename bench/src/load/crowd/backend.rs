@@ -76,7 +76,7 @@ impl Backend {
 
     /// Starts publishing `user_rate` messages a second to single users, and `group_rate` to groups.
     pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, user_rate: f64, group_rate: f64) {
-        let Topics { users, groups } = self.topics;
+        let Topics { users, groups, .. } = self.topics;
         for (first, count, rate) in [(0, users, user_rate), (users, groups, group_rate)] {
             let backend = Arc::clone(self);
             runtime.spawn(async move {
@@ -85,7 +85,7 @@ impl Backend {
                     let due = times.tick().await;
 
                     // The message is counted before the check. After a stop, a count of zero thus means that none
-                    // follows. Counted first: whoever has stopped the backend and sees none knows that none follows.
+                    // follows.
                     backend.unacknowledged.fetch_add(1, Ordering::SeqCst);
                     if backend.is_stopped.load(Ordering::SeqCst) {
                         backend.unacknowledged.fetch_sub(1, Ordering::SeqCst);

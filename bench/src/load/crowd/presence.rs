@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::protocol::{JSON, WELCOME};
-use super::{Backend, Protocol};
+use super::{Backend, Protocol, Topics};
 use crate::wire::Call;
 
 const LOG: &str = "comings";
@@ -18,6 +18,7 @@ const BATCH: usize = 1_000;
 /// The result of replaying the presence log of `repl`.
 #[derive(Debug)]
 pub(crate) struct PresenceLog {
+    topics: Topics,
     /// The number of logged changes of each user. Joins and leaves alternate, beginning with a join.
     changes: Vec<u64>,
 }
@@ -55,11 +56,13 @@ impl Backend {
         let log = json!({ "name": LOG, "retention": { "maxMessages": 100_000_000, "maxBytes": 1_u64 << 40 } });
         self.ask::<IgnoredAny>(&Call::post("/topics", JSON, log.to_string())).await?;
 
-        for (path, policy) in [
-            ("/policies/user:*", json!({ "autoCreate": true, "presence": true, "presenceLog": LOG })),
-            ("/policies/group:*", json!({ "autoCreate": true })),
+        let (with_presence, without) = if self.topics.has_room { ("group", "user") } else { ("user", "group") };
+        for (prefix, policy) in [
+            (with_presence, json!({ "autoCreate": true, "presence": true, "presenceLog": LOG })),
+            (without, json!({ "autoCreate": true })),
         ] {
-            let call = Call { method: Method::PUT, ..Call::post(path, JSON, policy.to_string()) };
+            let path = format!("/policies/{prefix}:*");
+            let call = Call { method: Method::PUT, ..Call::post(&path, JSON, policy.to_string()) };
             self.ask::<IgnoredAny>(&call).await?;
         }
 
@@ -73,7 +76,7 @@ impl Backend {
 
     /// Reads the whole presence log of `repl`.
     pub(crate) async fn presence_log(&self) -> Result<PresenceLog> {
-        let mut log = PresenceLog::new(self.topics.users);
+        let mut log = PresenceLog::new(self.topics);
         let mut after = String::new();
         loop {
             let page: Page = self.ask(&Call::get(format!("/topics/{LOG}/messages?limit=1000{after}"))).await?;
@@ -104,8 +107,8 @@ impl Backend {
 }
 
 impl PresenceLog {
-    fn new(users: usize) -> Self {
-        Self { changes: vec![0; users] }
+    fn new(topics: Topics) -> Self {
+        Self { topics, changes: vec![0; topics.users] }
     }
 
     /// How many of the selected users are online.
@@ -123,10 +126,11 @@ impl PresenceLog {
     }
 
     /// # Errors
-    /// The change doesn't concern a user in their own topic, or repeats that user's last change.
+    /// The change doesn't concern a user in their topic with presence, or repeats that user's last change.
     fn apply(&mut self, change: &Change) -> Result<()> {
-        let number = change.user.strip_prefix("user-").filter(|user| change.topic.strip_prefix("user:") == Some(*user));
-        let changes = number.and_then(|number| self.changes.get_mut(number.parse::<usize>().ok()?));
+        let user = change.user.strip_prefix("user-").and_then(|number| number.parse().ok());
+        let user = user.filter(|user| change.topic == self.topics.name(self.topics.with_presence_of(*user)));
+        let changes = user.and_then(|user| self.changes.get_mut(user));
         let changes = changes.with_context(|| format!("the presence log has a stranger: {change:?}"))?;
 
         let expected = if *changes % 2 == 1 { "left" } else { "joined" };
@@ -142,7 +146,7 @@ mod tests {
 
     /// Who is online and who has left, of two users. A change is a topic, a user and an event.
     fn replay(changes: &[(usize, usize, &str)]) -> Option<(usize, u64)> {
-        let mut log = PresenceLog::new(2);
+        let mut log = PresenceLog::new(Topics::new(2));
         for (topic, user, event) in changes {
             let topic = format!("user:{topic}");
             let user = format!("user-{user}");

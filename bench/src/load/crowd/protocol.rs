@@ -139,7 +139,16 @@ impl Position {
         let names = topics.of(page.user).map(|topic| topics.name(topic));
         let subject = format!("user-{}", page.user);
         let mut call = match self {
-            Self::Cursor(cursor) => request_repl(page, &subject, &names, cursor),
+            Self::Cursor(cursor) => {
+                let [own, group] = &names;
+                let is_group_only = match page.credentials {
+                    Credentials::Token => false,
+                    Credentials::Session => topics.has_room,
+                    Credentials::UnrelatedCookie => true,
+                };
+                let names = if is_group_only { vec![group] } else { vec![own, group] };
+                request_repl(page, &subject, &names, cursor)
+            }
             Self::Offsets(offsets) => {
                 let subs = offsets.iter().map(|(channel, (epoch, offset))| {
                     (channel.clone(), json!({ "recover": true, "epoch": epoch, "offset": offset }))
@@ -167,8 +176,7 @@ impl Position {
     }
 }
 
-fn request_repl(page: Page, subject: &str, [own, group]: &[String; 2], cursor: &str) -> Call {
-    let topics = if page.credentials == Credentials::UnrelatedCookie { vec![group] } else { vec![own, group] };
+fn request_repl(page: Page, subject: &str, topics: &[&String], cursor: &str) -> Call {
     let mut query: Vec<_> = topics.iter().map(|topic| format!("topic={topic}")).collect();
 
     let mut headers = Vec::new();

@@ -39,6 +39,8 @@ pub(crate) struct Tally {
     /// When the run stopped waiting for users to return.
     pub(crate) returns_until: Option<Instant>,
     pub(crate) to_connected: Timeliness,
+    /// The latencies of the deliveries that `to_connected` counts.
+    pub(crate) delivery_to_connected: Latencies,
 }
 
 /// The deliveries that were due while some users were returning, to users who were connected at that moment.
@@ -76,6 +78,7 @@ impl Tally {
             returns_since: Instant::now(),
             returns_until: None,
             to_connected: Timeliness::default(),
+            delivery_to_connected: Latencies::up_to(WAIT_MAX),
         }
     }
 
@@ -84,6 +87,7 @@ impl Tally {
         self.returns = Latencies::up_to(WAIT_MAX);
         self.returns_since = now;
         self.to_connected = Timeliness::default();
+        self.delivery_to_connected = Latencies::up_to(WAIT_MAX);
     }
 
     /// Like `returns`, but includes the users who are still waiting, as if they had waited since `returns_since`.
@@ -99,8 +103,10 @@ impl Tally {
     /// Records a message for a user who was connected when it was due.
     pub(super) fn record_timeliness(&mut self, due: Instant) {
         if due >= self.returns_since && self.returns_until.is_none_or(|until| due < until) {
+            let latency = due.elapsed();
+            self.delivery_to_connected.record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
             self.to_connected.delivered += 1;
-            if due.elapsed() > LATE_AFTER {
+            if latency > LATE_AFTER {
                 self.to_connected.late += 1;
             }
         }

@@ -21,6 +21,9 @@ static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
 pub(crate) struct Topics {
     pub(crate) users: usize,
     pub(super) groups: usize,
+    /// Whether a group's topic is a *room*, which has presence instead of the users' own topics. Users with a session then
+    /// read only that topic, so a node can serve them as guests if the room is public.
+    pub(crate) has_room: bool,
 }
 
 #[derive(Debug, Deserialize, PartialEq, Serialize)]
@@ -35,11 +38,11 @@ pub(super) struct Payload {
 
 impl Topics {
     pub(crate) fn new(users: usize) -> Self {
-        Self { users, groups: GROUPS_MAX.min(users) }
+        Self { users, groups: GROUPS_MAX.min(users), has_room: false }
     }
 
-    pub(crate) fn with_one_group(users: usize) -> Self {
-        Self { users, groups: 1 }
+    pub(crate) fn with_one_group(users: usize, has_room: bool) -> Self {
+        Self { users, groups: 1, has_room }
     }
 
     pub(super) fn count(self) -> usize {
@@ -49,6 +52,12 @@ impl Topics {
     /// A user's own topic, and that of their group.
     pub(super) fn of(self, user: usize) -> [usize; 2] {
         [user, self.users + user % self.groups]
+    }
+
+    /// The topic in which a user is present.
+    pub(super) fn with_presence_of(self, user: usize) -> usize {
+        let [own, group] = self.of(user);
+        if self.has_room { group } else { own }
     }
 
     pub(super) fn name(self, topic: usize) -> String {

@@ -2,14 +2,17 @@
 
 use serde::Serialize;
 
-use super::Side;
 use super::verdict::{Verdict, judge};
+use super::{Side, Situation};
 use crate::report::figure::{Figure, Kind};
 use crate::report::{Row, Table, number};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Comparison {
-    situation: &'static str,
+    situation: String,
+    /// What happens in the situation, and the command that repeats it.
+    #[serde(skip)]
+    instructions: String,
     pub(super) figure: String,
     kind: Kind,
     old: Vec<f64>,
@@ -18,9 +21,17 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    pub(super) fn new(situation: &'static str, side: Side, Figure { name, kind, value }: Figure) -> Self {
-        let mut comparison =
-            Self { situation, figure: name, kind, old: Vec::new(), new: Vec::new(), verdict: Verdict::NotMeasured };
+    pub(super) fn new(situation: Situation, instructions: String, side: Side, figure: Figure) -> Self {
+        let Figure { name, kind, value } = figure;
+        let mut comparison = Self {
+            situation: situation.to_string(),
+            instructions,
+            figure: name,
+            kind,
+            old: Vec::new(),
+            new: Vec::new(),
+            verdict: Verdict::NotMeasured,
+        };
         comparison.add(side, value);
         comparison
     }
@@ -46,7 +57,7 @@ impl Row for Comparison {
             Verdict::Worse => "WORSE",
             Verdict::NotMeasured => "not measured",
         };
-        vec![self.situation.to_owned(), self.figure.clone(), runs(&self.old), runs(&self.new), mark.to_owned()]
+        vec![self.situation.clone(), self.figure.clone(), runs(&self.old), runs(&self.new), mark.to_owned()]
     }
 
     /// A mark fails nothing, since it may be the intended price of another figure.
@@ -57,6 +68,16 @@ impl Row for Comparison {
     fn details(rows: &[Self]) -> Vec<Table> {
         let count = |verdict| rows.iter().filter(|row| row.verdict == verdict).count().to_string();
         let counts = [Verdict::Worse, Verdict::Suspected, Verdict::NotMeasured, Verdict::NotWorse].map(count);
-        vec![Table::new(&["clearly worse", "unconfirmed", "not measured", "not worse"], vec![counts.into()])]
+        let mut tables =
+            vec![Table::new(&["clearly worse", "unconfirmed", "not measured", "not worse"], vec![counts.into()])];
+
+        let mut marked: Vec<_> = rows.iter().filter(|row| row.verdict != Verdict::NotWorse).collect();
+        marked.dedup_by_key(|row| &row.situation);
+        if !marked.is_empty() {
+            let lines = marked.iter().flat_map(|row| row.instructions.lines().map(|line| vec![line.to_owned()]));
+            tables
+                .push(Table::new(&["marked situations, and how to repeat them"], lines.collect()).with_text_columns(1));
+        }
+        tables
     }
 }

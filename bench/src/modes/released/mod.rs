@@ -32,6 +32,8 @@ pub(crate) struct Options {
     pub(crate) new: PathBuf,
     #[serde(skip)]
     pub(crate) situations: Vec<Situation>,
+    /// If set, situations are drawn at random until the time limit, in place of `situations`.
+    pub(crate) seed: Option<u64>,
     /// A situation is not repeated if the whole comparison would then take longer than this.
     pub(crate) time_limit_seconds: f64,
 }
@@ -63,15 +65,16 @@ pub(crate) fn run(options: &Options) -> Result<Report<Options, Comparison>> {
     let mut report = Report::begin("released", &options.setup, options.clone())?;
     let deadline = Instant::now() + Duration::from_secs_f64(options.time_limit_seconds);
 
-    // Other situations run between the rounds of each, so a busy minute of the machine is unlikely to affect them all.
-    let mut all_series: Vec<_> = options.situations.iter().copied().map(Series::new).collect();
-    for round in 0..RUNS_TO_CONFIRM {
-        for series in &mut all_series {
-            let has_time = Instant::now() + series.longest_round <= deadline;
-            if round == 0 || (series.is_suspected() && has_time) {
-                series.run_round(options, round)?;
+    let mut all_series = Vec::new();
+    if let Some(seed) = options.seed {
+        for situation in Situation::draws(seed) {
+            all_series.extend(compare(options, &[situation], deadline)?);
+            if Instant::now() >= deadline {
+                break;
             }
         }
+    } else {
+        all_series = compare(options, &options.situations, deadline)?;
     }
 
     for series in all_series {
@@ -81,6 +84,21 @@ pub(crate) fn run(options: &Options) -> Result<Report<Options, Comparison>> {
         }
     }
     Ok(report)
+}
+
+/// Runs each situation once, and repeats those that may be worse while there is time.
+fn compare(options: &Options, situations: &[Situation], deadline: Instant) -> Result<Vec<Series>> {
+    // Other situations run between the rounds of each, so a busy minute of the machine is unlikely to affect them all.
+    let mut all_series: Vec<_> = situations.iter().copied().map(Series::new).collect();
+    for round in 0..RUNS_TO_CONFIRM {
+        for series in &mut all_series {
+            let has_time = Instant::now() + series.longest_round <= deadline;
+            if round == 0 || (series.is_suspected() && has_time) {
+                series.run_round(options, round)?;
+            }
+        }
+    }
+    Ok(all_series)
 }
 
 impl Series {
@@ -102,7 +120,7 @@ impl Series {
 
         self.longest_round = self.longest_round.max(began.elapsed());
         let seconds = began.elapsed().as_secs();
-        print_progress(format_args!("released: {}, round {}: {seconds} s", self.situation.name, round + 1));
+        print_progress(format_args!("released: {}, round {}: {seconds} s", self.situation, round + 1));
         Ok(())
     }
 
@@ -112,9 +130,9 @@ impl Series {
             Side::New => &options.new,
         };
         let mut command = Command::new(env::current_exe()?);
-        command.args(self.situation.command.split(' ')).arg("--json");
+        command.args(self.situation.command().split(' ')).arg("--json");
         command.arg("--repl").arg(program).arg("--dir").arg(&options.setup.dir);
-        if self.situation.is_pinned {
+        if self.situation.is_pinned() {
             let core = options.setup.pinned_core.map_or_else(affinity::last_core, Ok)?;
             command.arg(format!("--pin={core}"));
         }
@@ -125,7 +143,7 @@ impl Series {
         if !output.status.success() || compared.is_empty() {
             let log = String::from_utf8_lossy(&output.stderr);
             let reason = log.split_once("error: ").map_or(&*log, |(_progress, reason)| reason).trim();
-            let failure = anyhow!("{} with {}: {reason}", self.situation.name, program.display());
+            let failure = anyhow!("{} with {}: {reason}", self.situation, program.display());
             print_progress(format_args!("{failure}"));
 
             // The old release may break a promise that the new one keeps. Its figures can still be compared.
@@ -134,12 +152,22 @@ impl Series {
             }
         }
 
+        let instructions = self.instructions(options)?;
         for figure in compared {
             match self.comparisons.iter_mut().find(|comparison| comparison.figure == figure.name) {
                 Some(comparison) => comparison.add(side, figure.value),
-                None => self.comparisons.push(Comparison::new(self.situation.name, side, figure)),
+                None => self.comparisons.push(Comparison::new(self.situation, instructions.clone(), side, figure)),
             }
         }
         Ok(())
+    }
+
+    /// A line that describes the situation, and one with the shell command that repeats its comparison.
+    fn instructions(&self, options: &Options) -> Result<String> {
+        let paths = [&env::current_exe()?, &options.old, &options.new];
+        let [bench, old, new] = paths.map(|path| path.to_string_lossy().into_owned());
+        let name = self.situation.to_string();
+        let command = shlex::try_join([&bench, "released", "--old", &old, "--repl", &new, "--situations", &name])?;
+        Ok(format!("{name}: {}\n    {command}", self.situation.description()))
     }
 }

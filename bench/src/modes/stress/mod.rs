@@ -3,24 +3,27 @@
 //! A node protects one party at the expense of another, so every scenario has all of them: users who are already connected,
 //! new users, and a backend that publishes.
 
+mod disturbance;
 mod measurement;
+mod party;
 mod run;
-mod scenario;
+mod workload;
 
 use anyhow::Result;
 use serde::Serialize;
 
 use self::measurement::Measurement;
 use self::run::Run;
-pub(crate) use self::scenario::Scenario;
+pub(crate) use self::workload::Scenario;
 use super::measure_each;
 use crate::load::crowd::Application;
 use crate::load::threads::LoadRuntime;
 use crate::report::Report;
 use crate::systems::{RunningSystem, Setup, SystemsUnderTest};
+use crate::wire::Transport;
 
 /// No scenario reaches this limit.
-const CONNECTIONS_MAX: usize = 5_000;
+const CONNECTIONS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
@@ -37,7 +40,12 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("stress", &options.setup, options.clone())?;
     for &scenario in &options.scenarios {
         let workload = scenario.workload().scaled_down(options.scale_divisor);
-        let mut under_test = SystemsUnderTest { systems: vec![workload.system], setup: options.setup.clone() };
+        let mut under_test =
+            SystemsUnderTest { systems: vec![workload.disturbance.system()], setup: options.setup.clone() };
+        if let Some(key_type) = workload.tls {
+            key_type.select()?;
+            under_test.setup.clients.transport = Transport::Http2;
+        }
 
         let application_threads = LoadRuntime::start("application")?;
         let application = match workload.application {
@@ -49,11 +57,11 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         }
 
         let measure = async |running: &mut RunningSystem| {
-            let mut run = Box::pin(Run::start(options, workload, running)).await?;
-            Box::pin(scenario.play(&mut run)).await?;
-            Box::pin(run.finish(scenario, application.as_ref())).await
+            let mut run = Box::pin(Run::start(options, workload, running, application.as_ref())).await?;
+            Box::pin(run.play()).await?;
+            Box::pin(run.finish(scenario)).await
         };
-        measure_each(&mut report, &under_test, CONNECTIONS_MAX, scenario.name(), measure).await?;
+        measure_each(&mut report, &under_test, CONNECTIONS_MAX, &scenario.description(), measure).await?;
     }
     Ok(report)
 }
