@@ -33,7 +33,7 @@ run: ## Start a broker from the optimised build, for production and benchmarks (
 	$(CARGO) run --release --locked -- $(ARGS)
 
 check: ## Check format, lints and text, without running the program: for use before each commit
-	@CORE_ONLY=1 tests/verify/all setup client $(CHECKS)
+	@tests/verify/all linters client $(CHECKS)
 
 # The library is compiled twice, with and without its unit tests. Doing that in turn needs half of the memory.
 test: ## Run the tests that need only Rust and a C compiler: the same as `cargo test`

@@ -270,9 +270,79 @@ test('every test binary and every suite has a step, or is part of make macos or 
   const binaries = packages.flatMap(({targets}) => targets).filter(({kind}) => kind.includes('test'))
   const suites = readdirSync(join(ROOT, 'tests')).filter((name) => existsSync(join(ROOT, 'tests', name, 'run')))
   const make = (...targets) => execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})
-  const commands = make('macos', 'arm64', ...make('verify').match(/tests\/verify\/all (.*)/)[1].split(/ +/))
+  const commands = make('macos', 'arm64', ...stepsOf('verify'))
   const expected = [...binaries.map(({name}) => `--test ${name} `), ...suites.map((name) => `tests/${name}/run`)]
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])
+})
+
+/** The calls of the setup script that these targets cause. */
+function setupsOf(...targets) {
+  const commands = execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})
+  return commands.match(/^tests\/verify\/setup.*/gm) ?? []
+}
+
+/** The steps that a target such as `verify` runs. */
+function stepsOf(target) {
+  const commands = execFileSync('make', ['--dry-run', target], {cwd: ROOT, encoding: 'utf8', env: ENV})
+  return commands.match(/tests\/verify\/all (.*)/)[1].split(/ +/)
+}
+
+test('make check and each of its steps install only the linters', () => {
+  assert.deepEqual(setupsOf('IN_ORDER=1', ...stepsOf('check')), ['tests/verify/setup linters'])
+  for (const step of ['check-pages', 'check-scripts', 'check-client', 'check-python']) {
+    assert.deepEqual(setupsOf(step), ['tests/verify/setup linters'], step)
+  }
+})
+
+test('each test that needs more than Rust runs the whole setup, once', () => {
+  for (const target of ['verify', 'verify-core', 'test-released']) {
+    assert.deepEqual(setupsOf('IN_ORDER=1', ...stepsOf(target)), ['tests/verify/setup'], target)
+  }
+
+  const needOnlyRust = ['test-unit', 'test-doc', 'test-leaks', 'test-upgrade', 'test-released-it']
+  const tests = stepsOf('verify').filter((step) => step.startsWith('test-') && !needOnlyRust.includes(step))
+  for (const target of [...tests, 'macos', 'arm64', 'client-model']) {
+    assert.deepEqual(setupsOf(target), ['tests/verify/setup'], target)
+  }
+  assert.deepEqual(setupsOf('check-client', 'test-client'), ['tests/verify/setup'])
+})
+
+/** Runs a copy of the setup script on a machine whose installers only record their calls and fail. Returns what it has tried. */
+function attemptsOfSetup(t, args, env = {}) {
+  const scripts = ['setup', 'suite.sh', 'debian.sh'].map((name) => `tests/verify/${name}`)
+  const locks = execFileSync('git', ['-c', 'safe.directory=*', 'ls-files', '*/package-lock.json', '*/requirements.txt'], {cwd: ROOT, encoding: 'utf8'})
+  const cwd = repository(t, Object.fromEntries([
+    ...scripts.map((script) => [script, readFileSync(join(ROOT, script))]),
+    ...[...locks.trim().split('\n'), 'tests/h2spec/go.mod', 'bin/calls'].map((file) => [file, '']),
+  ]))
+
+  const stub = (name, command) => writeFileSync(join(cwd, 'bin', name), `#!/bin/sh\n${command}\n`, {mode: 0o755})
+  for (const name of ['apt-get', 'dpkg-query', 'go', 'micromamba', 'npm', 'python3', 'python3.13', 'shellcheck']) {
+    stub(name, `echo "${name} $*" >>'${cwd}/bin/calls'; exit 1`)
+  }
+  // As root, the script would write a policy for services to /usr/sbin.
+  stub('id', 'echo 1000')
+
+  const PATH = `${cwd}/bin:${ENV.PATH}`
+  const {stdout} = spawnSync('bash', [scripts[0], ...args], {cwd, encoding: 'utf8', env: {...ENV, ...OWN_TARGET, PATH, ...env}})
+  return {calls: readFileSync(join(cwd, 'bin/calls'), 'utf8'), skips: stdout.match(/(?<=^SKIPPED ).*?(?=: )/gm).sort()}
+}
+
+const LINTERS = ['ShellCheck', ...['clients/python', 'clients/ts', 'tests/lint', 'tests/lint'].map((folder) => `the packages of ${folder}`)]
+
+test('the setup of the linters installs nothing else, and no system package', (t) => {
+  const {calls, skips} = attemptsOfSetup(t, ['linters'])
+  assert.deepEqual(skips, LINTERS)
+  assert.doesNotMatch(calls, /^(apt-get .*\binstall\b|dpkg-query|go|micromamba)/m)
+})
+
+test("the setup for CI includes the linters, Debian's packages and the packages of its suites", (t) => {
+  const folders = ['clients/ts/tests/framework', 'clients/ts/tests/runtimes', 'tests/browser', 'tests/openapi']
+  const inBothLanguages = ['tests/guides', 'tests/mercure']
+  const packages = [...folders, ...inBothLanguages, ...inBothLanguages].map((folder) => `the packages of ${folder}`)
+
+  const {skips} = attemptsOfSetup(t, [], {CORE_ONLY: '1'})
+  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'Python 3.13', 'h2spec'].sort())
 })
 
 test("a release's suite passes only if each of its failures is accepted, for a valid reason", (t) => {

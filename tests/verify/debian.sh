@@ -27,3 +27,15 @@ install_debian() (
     esac || echo "the service of $package may start at the next boot"
   done
 )
+
+# unpack_debian PACKAGE FOLDER unpacks a package without its dependencies. It needs no root, and changes only that folder.
+unpack_debian() (
+  command -v apt-get >/dev/null || { echo "this is not Debian: install your system's $1" && exit 1; }
+  apt=$(mktemp -d) || exit
+  trap 'rm -rf "$apt"' EXIT
+
+  # The system's package lists may be missing or outdated, and only root can update them.
+  options=(-qq -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt" -o "APT::Sandbox::User=$(id -un)")
+  mkdir -p "$apt/lists/partial" "$2" && cd "$apt" &&
+    apt-get "${options[@]}" update && apt-get "${options[@]}" download "$1" && dpkg-deb --extract ./*.deb "$2"
+)

@@ -9,7 +9,10 @@ CORE_TESTS := test-it test-client old-build test-python test-browser test-guides
 RELEASED_TESTS := test-released-client test-released-it test-released-python
 TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
-.PHONY: $(STEPS)
+.PHONY: linters $(STEPS)
+
+# The step that installs the checks' tools. `setup` includes `linters`, and the two must not write to the same folders at once.
+INSTALL := $(if $(filter-out linters client $(CHECKS),$(MAKECMDGOALS)),setup,linters)
 
 # `all` and `repeat` set it to a wrapper that records the step.
 STEP :=
@@ -44,8 +47,11 @@ BROKER_TESTS = $(if $(CORE_ONLY),--ignored,--include-ignored) --skip child_proce
 
 SEEDS = $(if $(SEED),REPL_SIMULATION_SEED=$(SEED) REPL_FUZZ_SEED=$(SEED))
 
-setup: ## Install what checks and tests need (see CONTRIBUTING.md)
+setup: ## Install what checks and tests need, with Debian's packages as root (see tests/README.md)
 	$(STEP) tests/verify/setup
+
+linters:
+	$(STEP) tests/verify/setup linters
 
 check-format:
 	$(STEP) $(CARGO) fmt --all --check
@@ -56,13 +62,13 @@ check-text:
 check-pages: client
 	$(STEP) tests/verify/pages
 
-check-scripts: setup
+check-scripts: $(INSTALL)
 	$(STEP) tests/lint/run
 
-check-client: setup
+check-client: $(INSTALL)
 	$(STEP) tests/verify/npm-run clients/ts check
 
-check-python: setup
+check-python: $(INSTALL)
 	$(STEP) clients/python/check
 
 check-lints:
@@ -75,7 +81,7 @@ check-docs:
 		$(CARGO) doc --workspace --locked --no-deps --document-private-items --lib --bin repl-bench --examples
 
 # `find` prints something if a source is newer than the build, or if there is no build.
-client: setup
+client: $(INSTALL)
 	$(STEP) $(if $(shell find clients/ts/src clients/ts/*.json -newer clients/ts/dist/index.js 2>&1),tests/verify/npm-run clients/ts build,true)
 
 # All programs and tests at once: the suites run the program that is built for tests/it.

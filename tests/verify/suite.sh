@@ -14,6 +14,7 @@ GECKODRIVER_PREFIX=$TARGET/geckodriver
 DOCKER_PREFIX=$TARGET/docker
 export WEBKIT_ROOT=$TARGET/webkit
 H2SPEC=$TARGET/h2spec/h2spec
+SHELLCHECK_ROOT=$TARGET/shellcheck
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
 PODMAN=(podman crun netavark aardvark-dns iptables catatonit)
@@ -94,6 +95,9 @@ has_webkit() { [ -e "$WEBKIT_ROOT/unpacked" ] && command -v xvfb-run xauth >/dev
 
 # Only those that `setup` has installed: the clients must speak the API version of Debian's Podman.
 has_docker_clients() { [ -x "$DOCKER_PREFIX/bin/docker" ] && [ -x "$DOCKER_PREFIX/bin/docker-compose" ]; }
+
+# Also sets SHELLCHECK to the one that `setup` has unpacked, or else to that on the PATH.
+has_shellcheck() { SHELLCHECK=$(PATH=$SHELLCHECK_ROOT/usr/bin:$PATH command -v shellcheck) && "$SHELLCHECK" --version &>/dev/null; }
 
 has_pip() { [ -x "$PIP" ]; }
 
