@@ -21,24 +21,39 @@ RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 .DEFAULT_GOAL := help
 .PHONY: help start run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
-help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
+# Lists the targets that have a `##` comment, under the `##@` headings.
+help:
+	@awk -F ':.*## ' '/^##@ / { print gap substr($$0, 5); gap = "\n" } /^[a-z0-9-]+:.*## / { printf "  %-17s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+##@ Every day (see CONTRIBUTING.md)
 
 # There are no examples, but asking for them gives the dependencies the features that they have in `make test`.
 start: ## Start a broker from a quick build, which `make test` shares (ARGS="…" are its arguments)
 	env $(BUILD) $(CARGO) build --locked --bin repl --examples
 	"$(TARGET)/debug/repl" $(ARGS)
 
-run: ## Start a broker from the optimised build, for production and benchmarks (ARGS="…" are its arguments)
-	$(CARGO) run --release --locked -- $(ARGS)
-
-check: ## Check format, lints and text, without running the program: for use before each commit
-	@tests/verify/all linters client $(CHECKS)
-
 # The library is compiled twice, with and without its unit tests. Doing that in turn needs half of the memory.
 test: ## Run the tests that need only Rust and a C compiler: the same as `cargo test`
 	env $(BUILD) $(CARGO) test --locked --no-run --test '*'
 	env $(BUILD) $(SEEDS) UPDATE_GOLDENFILES= $(CARGO) test --locked
+
+check: ## Check format, lints and text, without running the program: for use before each commit
+	@tests/verify/all linters client $(CHECKS)
+
+fix: ## Format, and mend what clippy can mend
+	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets
+	$(CARGO) fmt --all
+
+# Modules whose tests compare texts with files.
+GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: config::
+
+golden: ## Update the texts that tests compare with. Review the changes before you commit them
+	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)
+	tests/verify/npm-run clients/ts docs
+
+##@ The full test suite (see tests/README.md)
+
+setup: ## Install what the full suite needs, including system packages (needs root)
 
 # Incremental compilation would only slow down lints that run once.
 verify: ## Install what tests need, and run every check and test. With STRICT=1, as in CI, a skip fails
@@ -57,9 +72,10 @@ repeat: STEPS = $(filter-out old-build test-doc $(RELEASED_TESTS),$(TESTS))
 repeat: ## Run each suite three times on busy cores, and count failures by test (STEPS="…" and TIMES=… choose)
 	@tests/verify/repeat "$(TIMES)" $(STEPS)
 
-fix: ## Format, and mend what clippy can mend
-	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets
-	$(CARGO) fmt --all
+##@ Production and releases (see deploy/README.md)
+
+run: ## Start a broker from the optimised build, for production and benchmarks (ARGS="…" are its arguments)
+	$(CARGO) run --release --locked -- $(ARGS)
 
 # Tests in tests/it of what has a fallback: kills, disk space, stalled streams.
 WITH_FALLBACKS := a_killed_node_restarts killing_all_nodes_at_once the_files_of_deleted_messages stalled_streams_are_closed
@@ -96,6 +112,15 @@ arm64: client build ## On x86-64: cross-compile for ARM64, and test that program
 	$(if $(CROSS),deploy/packages/compile $(CROSS))
 	tests/arm64/run "$(CROSS_PROGRAM)" $(SELECTED_TEST)
 
+licences: ## Check what the program is linked to (cargo-deny), and write down the licences of it anew (cargo-about)
+	$(CARGO) deny check
+	$(CARGO) about generate --locked --fail --output-file THIRD-PARTY.txt deploy/licences/third-party.hbs --config deploy/licences/about.toml
+
+pictures: ## Take the pictures of docs/console.md again, with the fonts Inter and JetBrains Mono
+	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS="console.test.js console-proxy.test.js"
+
+##@ Long tests of the broker
+
 # Another search: make chaos SEED=2. Only some worlds: make chaos WORLDS="1007 1012". Another build: make chaos PROGRAM=path/to/repl.
 WORLDS_MIN ?= 36
 
@@ -129,6 +154,8 @@ soak: ## Publish five million messages, and check that resource usage stays boun
 soak-topics: ## Create a million topics that expire, and check that resource usage stays bounded
 	REPL_SOAK_TOPICS=$${REPL_SOAK_TOPICS:-1000000} $(RELEASE_TEST) --test it -- --include-ignored soak::resources_stay_bounded_while
 
+##@ Long tests of the clients
+
 # Another search: make client-chaos SEED=2. Only some runs: WORLDS="1007 1012" CLIENTS="page cli". Other clients: RELEASE=folder.
 client-chaos: ## Run all clients through random worlds of failing proxies, links and token routes, and kill 100 nodes under a page
 	CLIENT_KILLS=100 CLIENT_SEED=$(or $(SEED),1) CLIENT_WORLDS="$(WORLDS)" CLIENT_NAMES="$(CLIENTS)" CLIENT_RELEASE="$(abspath $(RELEASE))" \
@@ -143,19 +170,7 @@ client-crowd: ## Run 1,000 pages that poll, and 1,000 users with quotas, through
 	CLIENT_USERS=$(or $(USERS),1000) $(MAKE) test-client $(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) \
 		ARGS="tests/crowd.test.ts --reporter=verbose"
 
-# Modules whose tests compare texts with files.
-GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: config::
-
-golden: ## Update the texts that tests compare with. Review the changes before you commit them
-	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)
-	tests/verify/npm-run clients/ts docs
-
-licences: ## Check what the program is linked to (cargo-deny), and write down the licences of it anew (cargo-about)
-	$(CARGO) deny check
-	$(CARGO) about generate --locked --fail --output-file THIRD-PARTY.txt deploy/licences/third-party.hbs --config deploy/licences/about.toml
-
-pictures: ## Take the pictures of docs/console.md again, with the fonts Inter and JetBrains Mono
-	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS="console.test.js console-proxy.test.js"
+##@ Benchmarks (see bench/README.md)
 
 # Benchmarks start their own servers on loopback. `bench` takes some 20 minutes, most others less than a minute. See
 # bench/README.md.

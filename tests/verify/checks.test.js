@@ -275,6 +275,15 @@ test('every test binary and every suite has a step, or is part of make macos or 
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])
 })
 
+test('make alone lists the everyday targets first, and the others by group', () => {
+  const groups = execFileSync('make', {cwd: ROOT, encoding: 'utf8', env: ENV}).split('\n\n')
+  const targets = groups.map((group) => group.match(/(?<=^ {2})\S+/gm))
+  assert.deepEqual(targets[0], ['start', 'test', 'check', 'fix', 'golden'])
+
+  const declared = /^\.PHONY: help (.*)/m.exec(readFileSync(join(ROOT, 'Makefile'), 'utf8'))[1].split(' ')
+  assert.deepEqual(declared.filter((target) => !targets.flat().includes(target)), [])
+})
+
 /** The calls of the setup script that these targets cause. */
 function setupsOf(...targets) {
   const commands = execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})

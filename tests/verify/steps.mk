@@ -47,7 +47,7 @@ BROKER_TESTS = $(if $(CORE_ONLY),--ignored,--include-ignored) --skip child_proce
 
 SEEDS = $(if $(SEED),REPL_SIMULATION_SEED=$(SEED) REPL_FUZZ_SEED=$(SEED))
 
-setup: ## Install what checks and tests need, with Debian's packages as root (see tests/README.md)
+setup:
 	$(STEP) tests/verify/setup
 
 linters:
