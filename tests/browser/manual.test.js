@@ -83,6 +83,28 @@ test('the search knows other words for a problem or a product', {skip}, async (t
   }
 })
 
+test("the search puts a client's page first only if the query names its language or framework", {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`)
+  const field = page.getByRole('searchbox')
+  await field.fill('qqqq')
+  await page.getByText('No page has “qqqq”.').waitFor()
+
+  const firstResults = {
+    'publish http': /^http#publish$/,
+    'publish over HTTP': /^http#publish$/,
+    publish: /^messages#/,
+    'python publish': /^python#publish$/,
+    'typescript subscribe': /^typescript#subscribing$/,
+    'php publish': /^backends#php$/,
+  }
+  for (const [query, expected] of Object.entries(firstResults)) {
+    await field.fill(query)
+    const first = await page.locator('#search a').first().evaluate(({href}) => href.split('/docs/')[1])
+    assert.match(first, expected, `${query} → ${first}`)
+  }
+})
+
 test('the search names the words that no page has', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`)

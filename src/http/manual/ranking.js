@@ -17,6 +17,14 @@ const [SYNONYM, COMPLETION, CORRECTION] = [0.7, 0.6, 0.6]
 const PHRASE = 0.4
 /** These chapters mention everything, but the guides explain it. */
 const CHAPTERS = {'Look up': 0.7, Evaluate: 0.8}
+/** The sections of this chapter are for one language or framework each, and weigh less unless the query names it. */
+const [STACK_CHAPTER, UNNAMED_STACK] = ['Your stack', 0.75]
+/** A term in at most this share of all sections is specific, as "PHP" is and "publish" is not. */
+const SPECIFIC_SHARE_MAX = 0.1
+/** Multiplies the score of a section whose page title and heading both match, and together have all words of the query. */
+const TITLE_AND_HEADING = 2
+/** The "http" of an example's address says nothing about its subject. */
+const URL_SCHEME = /\bhttps?:\/\//g
 /** A shorter word is one typo away from too many others. */
 const CORRECTED_LENGTH_MIN = 5
 const QUERY_WORDS_MAX = 24
@@ -35,7 +43,7 @@ export class Index {
     this.#vocabulary = [...new Set(sections.flatMap((section) => words(Object.values(section).join(' '))))]
     this.#entries = sections.map((section) => {
       const texts = {...section, defined: section.text.match(/^.*?(?= · )/gm)?.join(' ') ?? ''}
-      const fields = Object.fromEntries(names.map((name) => [name, terms(texts[name])]))
+      const fields = Object.fromEntries(names.map((name) => [name, terms(texts[name].replace(URL_SCHEME, ''))]))
       for (const term of new Set(Object.values(fields).flat())) this.#frequencies.set(term, (this.#frequencies.get(term) ?? 0) + 1)
       return {section, fields}
     })
@@ -58,7 +66,7 @@ export class Index {
     const scored = this.#entries.map(({section, fields}) => {
       // Boost the entry of a setting, error code or command if the query is its exact name.
       const isNamed = section.heading === name && /[- ]/.test(name)
-      return {section, score: this.#score(fields, queryWords) * (isNamed ? 2 : (CHAPTERS[section.chapter] ?? 1))}
+      return {section, score: this.#score(fields, queryWords) * (isNamed ? 2 : this.#placeWeight(section.chapter, fields, queryWords))}
     })
     return {
       sections: scored.filter(({score}) => score > 0).sort((a, b) => b.score - a.score).map(({section}) => section),
@@ -101,6 +109,26 @@ export class Index {
    */
   #idf(term) {
     return Math.log((this.#entries.length + 1) / ((this.#frequencies.get(term) ?? 0) + 0.5))
+  }
+
+  /**
+   * The weight of a section for its place in the manual: its chapter, page title and heading.
+   *
+   * @param {string} chapter
+   * @param {Record<string, string[]>} fields
+   * @param {Expansions[]} queryWords
+   */
+  #placeWeight(chapter, {page, heading}, queryWords) {
+    const isQueried = (term) => queryWords.some((word) => word.has(term))
+    const isSpecific = (term) => this.#frequencies.get(term) <= SPECIFIC_SHARE_MAX * this.#entries.length
+    const namesPage = page.some(isQueried)
+    if (chapter === STACK_CHAPTER && !namesPage && !heading.filter(isSpecific).some(isQueried)) return UNNAMED_STACK
+
+    // "python publish" names a page, and a heading on it.
+    const isIn = (field, word) => field.some((term) => word.has(term))
+    const otherWords = queryWords.filter((word) => !isIn(page, word))
+    const namesHeading = otherWords.length > 0 && otherWords.every((word) => isIn(heading, word))
+    return (CHAPTERS[chapter] ?? 1) * (namesPage && namesHeading ? TITLE_AND_HEADING : 1)
   }
 
   /**

@@ -1,7 +1,7 @@
 // Turns English text into the terms that the search compares.
 
 const STOP_WORDS = new Set(
-  `a an and are as at be by can could do does for from get getting has have how i if in into is it its me my of on or our s
+  `a an and are as at be by can could do does for from get getting has have how i if in into is it its me my of on or our over s
   should so that the their there this to use using via want was we what when where which why will with would you your`.split(/\s+/),
 )
 
