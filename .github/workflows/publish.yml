@@ -1,5 +1,5 @@
 # Publishes the packages that packages.yml has built for a tag, as a release and an image. It compiles nothing.
-# The owner starts it by hand: see "A release" in CONTRIBUTING.md.
+# The owner starts it by hand: see "A release" in deploy/README.md.
 name: Publish
 run-name: Publish ${{ inputs.tag }}
 

@@ -16,7 +16,7 @@ import {ROOT, checkClient, checkPythonClient, newProject, read, sh} from './supp
 const {NO_INSTALLERS, NO_NPM_REGISTRY, NO_PYTHON} = process.env
 const {version} = JSON.parse(read(ROOT, 'package.json'))
 const {npm, pip} = Document.of('docs/install.md').codeBlocks('With npm or pip', 'sh', 'npm', 'pip')
-const {publish} = Document.of('CONTRIBUTING.md').codeBlocks('A release', 'sh', 'publish')
+const {publish} = Document.of('deploy/README.md').codeBlocks('A release', 'sh', 'publish')
 
 const NPX = 'npx --yes @repl-broker/cli'
 const HOW_TO_BUILD = /no program for .*Build it with Rust.*cargo install --locked --git \S+ repl/s
@@ -86,7 +86,7 @@ export function testInstallers(release) {
     checkPythonClient(install, newUser())
   })
 
-  test('published as CONTRIBUTING.md says', {skip: NO_NPM_REGISTRY || NO_INSTALLERS}, async (t) => {
+  test('published as deploy/README.md says', {skip: NO_NPM_REGISTRY || NO_INSTALLERS}, async (t) => {
     await startRegistries(t)
     runAs(newUser(), substitute(publish, {'target/packages': release}))
 
