@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import {execFileSync, spawn} from 'node:child_process'
-import {randomBytes} from 'node:crypto'
 import {once} from 'node:events'
 import {mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
@@ -25,7 +24,10 @@ const FIRST_LINES = {
 }
 const LIVE_PAGE = README.codeBlocks('A live page', 'sh', 'serve', 'publish')
 const LOCAL_CLUSTER = README.codeBlocks('Three nodes', 'sh', 'start')
-const CLIENT_SNIPPET = README.codeBlocks('TypeScript client', 'js', 'program')
+const CLIENT_SNIPPET = {
+  ...README.codeBlocks('TypeScript client', 'sh', 'start'),
+  ...README.codeBlocks('TypeScript client', 'js', 'program'),
+}
 
 const IN_CLONE = Document.of('docs/install.md').codeBlocks('Use the binary in your clone', 'sh', 'path')
 
@@ -320,9 +322,11 @@ test('the development Mercure hub prints an .env, and its secret also works on a
   assert.match(await terminal.run(`MERCURE_URL=http://127.0.0.1:${other}/.well-known/mercure\n${HUB.publish}`), /urn:uuid:/)
 })
 
-test('the TypeScript client snippet publishes and receives, with tokens', async (t) => {
-  const [port, env] = [await freePorts(), {REPL_TOKEN_SECRET: randomBytes(32).toString('hex')}]
-  shell(t, env).start(`repl --auto-create --listen 127.0.0.1:${port}`)
+test('the TypeScript client snippet publishes and receives, with tokens', {skip: skipWithout('openssl')}, async (t) => {
+  const port = await freePorts()
+  const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
+  await terminal.run(`{ ${CLIENT_SNIPPET.start}} >node.log 2>&1`)
+  const env = {REPL_TOKEN_SECRET: (await terminal.run('printenv REPL_TOKEN_SECRET')).trim()}
   await until('a node', async () => (await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => undefined))?.ok)
   assert.equal((await fetch(`http://127.0.0.1:${port}/sse?topic=user:ada`)).status, 401)
   const client = spawn('node', ['--input-type=module'], {cwd: new URL('clients/ts', ROOT), env: {...process.env, ...env}, stdio: ['pipe', 'pipe', 'inherit']})
