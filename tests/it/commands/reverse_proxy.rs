@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
 
 use crate::support::client_commands::{repl, run, run_with_input, wait_until_messages_are_old};
-use crate::support::cluster::{Client, Cluster, serve, slow_link_to, wait_until, with_timeout};
+use crate::support::cluster::{self, Client, Cluster, serve, wait_until, with_timeout};
 use crate::support::program::{Running, run_command};
 
 const BODY_BYTES_MAX: usize = 10_000;
@@ -49,7 +49,7 @@ impl Proxy {
     /// As [`Self::start`], behind a link of 80 ms.
     async fn start_far_away(cluster: &Cluster) -> (Arc<Self>, String) {
         let (proxy, address) = Self::start(cluster, false).await;
-        (proxy, slow_link_to(address).await)
+        (proxy, cluster::Proxy::slow(&address).await.address)
     }
 }
 

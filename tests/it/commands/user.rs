@@ -19,7 +19,6 @@ struct Site {
     cluster: Cluster,
     url: String,
     admin: Client,
-    _proxy: Proxy,
     _secret: NamedTempFile,
 }
 
@@ -73,7 +72,7 @@ impl Site {
         let cluster = Cluster::with(size, &arguments).await;
         let proxy = Proxy::round_robin(cluster.urls().iter().map(|url| url.replace("http://", "")).collect()).await;
         let (url, admin) = (format!("http://{}", proxy.address), Client::with(None, Some(&admin_token())));
-        Self { cluster, url, admin, _proxy: proxy, _secret: secret }
+        Self { cluster, url, admin, _secret: secret }
     }
 
     /// Returns the message's id once all nodes have it.

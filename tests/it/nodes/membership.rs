@@ -301,7 +301,7 @@ async fn a_new_leader_does_not_send_large_entries_that_a_follower_has() {
     cluster.nodes[0].admin(&["transfer-leader"]).await;
     client.publish(cluster.url(1), "large", json!("barrier: both nodes have all earlier entries")).await;
     // The last batch travels with the first entry of the new term.
-    let received = proxy.received.load(std::sync::atomic::Ordering::Relaxed);
+    let received = proxy.request_bytes();
     assert!(received < 5 * batch.len() / 2, "{received} bytes");
     cluster.nodes[0].admin(&["verify"]).await;
 }

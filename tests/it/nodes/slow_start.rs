@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::net::TcpStream;
 
 use crate::support::backup::save_backup;
-use crate::support::cluster::{Cluster, FsyncFaults, Node, ReservedAddress, slow_link_to, wait_until};
+use crate::support::cluster::{Cluster, FsyncFaults, Node, Proxy, ReservedAddress, wait_until};
 use crate::support::disk_space::fill;
 use crate::support::ext4::Ext4;
 use crate::support::health::{wait_for_down_reason, wait_for_finding};
@@ -79,7 +79,7 @@ async fn former_members_of_a_recovered_cluster_cannot_vouch_for_each_other_or_th
     cluster.nodes[1].join_via(&seeds[2..]);
     let _fsync = begin_slow_start(&mut cluster, 1).await;
 
-    let own_alias = slow_link_to(seeds[2].clone()).await;
+    let own_alias = Proxy::slow(&seeds[2]).await.address;
     seeds.push(own_alias);
     cluster.nodes[2].join_via(&seeds);
     let (_, log) = cluster.nodes[2].start_expecting_exit().await;

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::support::cluster::{Cluster, ReservedAddress, adjustable_link_to};
+use crate::support::cluster::{Cluster, Proxy, ReservedAddress};
 
 /// The leader's lease lasts 0.96 s, and a follower starts an election after at most 1.92 s.
 const TIMING: [&str; 4] = ["--heartbeat", "200ms", "--election-timeout", "600ms"];
@@ -20,10 +19,11 @@ async fn late_replies_to_heartbeats_cause_no_election() {
     let mut cluster = Cluster::without_nodes(&TIMING);
     let leader = ReservedAddress::new();
     let follower = ReservedAddress::new();
-    let (delay, link_delay) = watch::channel(Duration::ZERO);
-    let link = adjustable_link_to(follower.address.clone(), link_delay).await;
+    let proxy = Proxy::to(&follower.address).await;
     cluster.add(&["--bootstrap", "--peer-listen", &leader.address]).await;
-    cluster.add(&["--join", &leader.address, "--peer-listen", &follower.address, "--advertise-peer", &link]).await;
+    cluster
+        .add(&["--join", &leader.address, "--peer-listen", &follower.address, "--advertise-peer", &proxy.address])
+        .await;
     let third = cluster.join().await;
     cluster.wait_for_voters(3).await;
     cluster.nodes[third].kill();
@@ -33,11 +33,11 @@ async fn late_replies_to_heartbeats_cause_no_election() {
     let term = client.metric(cluster.url(0), "repl_raft_term").await.expect("a term");
 
     for (round_trip, duration) in PHASES {
-        delay.send_replace(round_trip / 2);
+        proxy.set_latency(round_trip / 2);
         sleep(duration).await;
     }
 
-    delay.send_replace(Duration::ZERO);
+    proxy.set_latency(Duration::ZERO);
     client.publish(cluster.url(0), "orders", json!("paid")).await;
     assert_eq!(client.metric(cluster.url(0), "repl_raft_term").await, Some(term));
 }

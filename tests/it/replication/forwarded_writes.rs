@@ -6,9 +6,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use crate::support::cluster::{
-    Cluster, HeldRequest, HoldingLink, ReservedAddress, Response, STABLE_LEADER, wait_until,
-};
+use crate::support::cluster::{Cluster, HeldRequest, Proxy, ReservedAddress, Response, STABLE_LEADER, wait_until};
 use crate::support::topics::delete;
 
 const LEADER: usize = 0;
@@ -30,10 +28,10 @@ impl Write {
     }
 }
 
-/// Three nodes. The followers reach the leader through the link.
+/// Three nodes. The followers reach the leader through the proxy.
 struct Scenario {
     cluster: Cluster,
-    link: HoldingLink,
+    proxy: Proxy,
 }
 
 impl Scenario {
@@ -41,13 +39,13 @@ impl Scenario {
         let arguments = [&STABLE_LEADER[..], &["--auto-create", "--publish-timeout", "30s"]].concat();
         let mut cluster = Cluster::without_nodes(&arguments);
         let listen = ReservedAddress::new();
-        let link = HoldingLink::to(listen.address.clone()).await;
+        let proxy = Proxy::to(&listen.address).await;
 
-        cluster.add(&["--bootstrap", "--peer-listen", &listen.address, "--advertise-peer", &link.address]).await;
+        cluster.add(&["--bootstrap", "--peer-listen", &listen.address, "--advertise-peer", &proxy.address]).await;
         cluster.join().await;
         cluster.join().await;
         cluster.wait_for_voters(3).await;
-        Self { cluster, link }
+        Self { cluster, proxy }
     }
 
     /// Sends a write to the follower. Returns the first copy that it forwards, and its eventual response.
@@ -60,7 +58,7 @@ impl Scenario {
             Write::PublishWithKey => client.publish_request(url, &topic, &json!(1)).header("Idempotency-Key", "one"),
         };
 
-        let held = self.link.hold(&topic);
+        let held = self.proxy.hold(&topic);
         let response = tokio::spawn(async move { client.send(request).await });
         (held.await, response)
     }

@@ -11,8 +11,8 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, pr
 use serde::Deserialize;
 
 use super::fsync::FsyncFaults;
+use super::peer_link::PeerLink;
 use super::reserved_address::ReservedAddress;
-use super::slow_link::PeerLink;
 use super::wait::wait_until;
 
 /// How many lines of each node's log are shown when a test fails.
@@ -310,7 +310,7 @@ impl Node {
         let configured = self.arguments.iter().skip_while(|argument| *argument != "--peer-listen").nth(1);
         let target = configured.unwrap_or(&self.addresses[1].address).parse().expect("an address");
         let link = PeerLink::open(target, self.namespace.clone(), round_trip).await;
-        self.arguments.extend(["--advertise-peer".to_owned(), link.address.to_string()]);
+        self.arguments.extend(["--advertise-peer".to_owned(), link.address.clone()]);
         self.peer_link = Some(link);
     }
 
