@@ -48,12 +48,12 @@ pub(crate) struct Measurement {
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let setup = &options.under_test.setup;
     let mut report = Report::begin("outbox", setup, options.clone())?;
-    let Some(programs) = Postgres::programs(setup) else {
+    if !Postgres::is_installed() {
         report.skipped.insert("postgresql", "it is not installed".to_owned());
         return Ok(report);
-    };
+    }
     for system in &options.under_test.systems {
-        let postgres = Postgres::start(setup, &programs).await?;
+        let postgres = Postgres::start(setup).await?;
         // The topic keeps all rows, so that the subscriber misses none if it falls behind.
         let (url_file, kept) = (postgres.url_file(), options.rows.max(1_000).to_string());
         let flags = ["--outbox-url-file", &url_file, "--max-messages", &kept, "--max-bytes", "100GB"];

@@ -18,6 +18,7 @@ mod nats;
 mod nchan;
 mod node;
 mod postgres;
+mod postgres_home;
 mod proxy;
 mod redis;
 mod repl;

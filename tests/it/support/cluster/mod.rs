@@ -14,6 +14,8 @@ mod network;
 mod node;
 mod peer_link;
 mod postgres;
+#[path = "../../../../bench/src/systems/postgres_home.rs"]
+mod postgres_home;
 mod preload;
 mod proxy;
 mod publisher;

@@ -1,31 +1,24 @@
 //! PostgreSQL and PgBouncer, each a process of the test, in a temporary directory.
 
-use std::env;
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
-use tempfile::TempDir;
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio_postgres::{Client, SimpleQueryMessage};
 
+use super::postgres_home::{PostgresHome, STOP_SIGNAL, connect};
 use super::{ReservedAddress, wait_until};
 use crate::support::program::repl;
 
-/// The id of the user and group `nobody`. PostgreSQL and PgBouncer refuse to run as root.
-const NOBODY: u32 = 65_534;
-
-const SETTINGS: &str =
-    "listen_addresses = '127.0.0.1'\nshared_buffers = 16MB\ndynamic_shared_memory_type = mmap\nfsync = off\n";
+const SETTINGS: &str = "shared_buffers = 16MB\ndynamic_shared_memory_type = mmap\nfsync = off\n";
 
 /// A PostgreSQL server with the database `postgres`. Roles need a password over TCP, but not over the Unix socket.
 #[derive(Debug)]
 pub(crate) struct Postgres {
     server: Option<Process>,
     address: ReservedAddress,
-    directory: TempDir,
+    home: PostgresHome,
 }
 
 /// A connection pooler in transaction mode.
@@ -41,29 +34,24 @@ pub(crate) struct Process(Child, Signal);
 
 impl Postgres {
     pub(crate) async fn new() -> Self {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        chown_to_nobody(directory.path());
-        let mut postgres = Self { server: None, address: ReservedAddress::new(), directory };
+        let home = PostgresHome::new(tempfile::tempdir().expect("a temporary directory")).expect("its owner is set");
+        home.create_database(&["--auth-local", "trust", "--auth-host", "scram-sha-256"]).expect("a database");
 
-        let mut initdb = postgres.command("initdb");
-        initdb.args("-D data -U postgres -E UTF8 --no-locale --no-sync --auth-local trust".split(' '));
-        let output = initdb.args(["--auth-host", "scram-sha-256"]).output().expect("it runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-
-        let socket = format!("unix_socket_directories = '{}'\n", postgres.directory.path().display());
-        postgres.write("data/postgresql.conf", &format!("{SETTINGS}port = {}\n{socket}", postgres.port()));
+        let socket = format!("unix_socket_directories = '{}'\n", home.path().display());
+        let mut postgres = Self { server: None, address: ReservedAddress::new(), home };
+        postgres.write("data/postgresql.conf", &format!("{SETTINGS}{socket}"));
 
         postgres.start().await;
         postgres
     }
 
     pub(crate) async fn start(&mut self) {
-        let mut command = self.command("postgres");
-        // SIGQUIT ends all of the server's processes without a checkpoint, so the next start recovers from a crash.
-        self.server = Some(self.spawn(command.args(["-D", "data"]), Signal::QUIT));
+        let mut command = self.home.server_command(self.port(), Command::new).expect("PostgreSQL is installed");
+        self.server = Some(self.spawn(&mut command, STOP_SIGNAL));
         wait_until("PostgreSQL accepts connections", async || self.try_query("").await.ok()).await;
     }
 
+    /// Stops the server without a checkpoint, so that its next start recovers as after a crash.
     pub(crate) fn kill(&mut self) {
         self.server = None;
     }
@@ -94,7 +82,7 @@ impl Postgres {
 
     /// The URL with which the superuser connects over the Unix socket.
     pub(crate) fn admin_url(&self) -> String {
-        format!("postgresql://postgres@/postgres?host={}&port={}", self.directory.path().display(), self.port())
+        format!("postgresql://postgres@/postgres?host={}&port={}", self.home.path().display(), self.port())
     }
 
     /// Runs statements as the superuser. Returns the first column of their rows.
@@ -142,9 +130,7 @@ impl Postgres {
 
     /// Opens a connection without TLS.
     pub(crate) async fn connect(url: &str) -> Result<Client, tokio_postgres::Error> {
-        let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-        tokio::spawn(connection);
-        Ok(client)
+        connect(url).await
     }
 
     async fn try_query(&self, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
@@ -157,32 +143,23 @@ impl Postgres {
     }
 
     fn command(&self, name: &str) -> Command {
-        let program = find_program(name).unwrap_or_else(|| panic!("{name} is not installed"));
-        let mut command = Command::new(program);
-        command.env_clear().current_dir(self.directory.path()).stdin(Stdio::null());
-        if geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        command
+        self.home.command(name, Command::new).expect("the program is installed")
     }
 
     fn spawn(&self, command: &mut Command, signal: Signal) -> Process {
-        let log = File::options().create(true).append(true).open(self.directory.path().join("log")).expect("a log");
+        let log = File::options().create(true).append(true).open(self.home.path().join("log")).expect("a log");
         Process(command.stdout(Stdio::null()).stderr(log).spawn().expect("it starts"), signal)
     }
 
     fn write(&self, name: &str, text: &str) {
-        let path = self.directory.path().join(name);
-        fs::write(&path, text).expect("written");
-        fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("it is ours");
-        chown_to_nobody(&path);
+        self.home.write(name, text).expect("written");
     }
 }
 
 impl Drop for Postgres {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+            let log = fs::read_to_string(self.home.path().join("log")).unwrap_or_default();
             let lines: Vec<_> = log.lines().collect();
             eprintln!("--- PostgreSQL\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
         }
@@ -194,21 +171,6 @@ impl Drop for Process {
         let Self(child, signal) = self;
         let _ = kill_process(Pid::from_child(child), *signal);
         let _ = child.wait();
-    }
-}
-
-/// Finds a program. Debian's folders are searched before `PATH`, which doesn't list them.
-fn find_program(name: &str) -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let newest = versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("initdb").exists()).max();
-    let path = env::var_os("PATH").unwrap_or_default();
-    let folders = newest.into_iter().chain(["/usr/sbin".into()]).chain(env::split_paths(&path));
-    folders.map(|folder| folder.join(name)).find(|program| program.exists())
-}
-
-fn chown_to_nobody(path: &Path) {
-    if geteuid().is_root() {
-        chown(path, Some(NOBODY), Some(NOBODY)).expect("root may");
     }
 }
 
