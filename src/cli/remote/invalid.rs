@@ -1,12 +1,22 @@
 //! Invalid input of `repl pub`: advice for common mistakes in JSON, and the lines that `--skip-invalid` skips.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+
+use serde::de::IgnoredAny;
 
 use super::input::{Line, MESSAGE_BYTES_MAX, TOO_LARGE};
 use crate::cli::exit::UsageError;
 use crate::cli::report::notice;
 use crate::client::ClientError;
 use crate::domain::json_error;
+
+/// The fields that a line of `--jsonl` may have.
+const MESSAGE_FIELDS: [&str; 6] = ["value", "type", "headers", "key", "end", "topic"];
+
+/// The advice for ordinary JSON Lines, in which each line is a value and not a message.
+const PLAIN_JSON_ADVICE: &str =
+    "With --jsonl, a line has the form {\"value\": …}. To publish each line as it is, use --lines instead.";
 
 /// The error for a value that is not JSON.
 pub(super) fn value_error(text: &str, error: &serde_json::Error) -> UsageError {
@@ -22,10 +32,26 @@ pub(super) fn object_error(line: &str, error: &serde_json::Error) -> UsageError 
         );
     }
 
-    let what = if error.is_data() { "not a JSON object" } else { "not valid JSON" };
+    if error.is_data() {
+        return UsageError::new(format!("the input is not a JSON object: {}. {PLAIN_JSON_ADVICE}", json_error(error)));
+    }
+
     let incomplete = error.is_eof().then_some("; --jsonl needs each object on one line, as `jq -c` prints it");
     let advice = incomplete.or_else(|| syntax_advice(line, error)).unwrap_or_default();
-    UsageError::new(format!("the input is {what}: {}{advice}", json_error(error)))
+    UsageError::new(format!("the input is not valid JSON: {}{advice}", json_error(error)))
+}
+
+/// Suggests `--lines` if a node has rejected `line` because it is an object of the user's own, and not a message.
+pub(super) fn advise_on_plain_json(error: &mut ClientError, line: &str) {
+    let Ok(fields) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(line) else { return };
+    let is_message = fields.contains_key("value") && fields.keys().all(|name| MESSAGE_FIELDS.contains(&name.as_str()));
+
+    if let ClientError::Problem { code, detail, .. } = error
+        && code == "invalid-body"
+        && !is_message
+    {
+        detail.extend([" ", PLAIN_JSON_ADVICE]);
+    }
 }
 
 /// Advice for a syntax error at `NaN`, `Infinity` or a comment, which some programs write although JSON forbids them.

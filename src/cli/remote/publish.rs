@@ -272,7 +272,7 @@ pub(super) async fn publish(
     atomic: Atomic,
 ) -> anyhow::Result<Vec<Value>> {
     let lines: Vec<_> = batch.iter().map(|(_, text)| text.as_str()).collect();
-    client.send_batch(route, &lines, atomic).await.map_err(|error| {
+    client.send_batch(route, &lines, atomic).await.map_err(|mut error| {
         let is_to_many = route == MANY_TOPICS_ROUTE;
         if is_to_many && matches!(&error, ClientError::Problem { code, .. } if code == "route-not-found") {
             let server = client.server();
@@ -286,6 +286,8 @@ pub(super) async fn publish(
         let first = if error.is_foreign() && atomic == Atomic::No { batch.first() } else { None };
         let line = error.line().and_then(|line| batch.get(line.checked_sub(1)?)).or(first);
         let Some((number, text)) = line else { return anyhow!(error) };
+        invalid::advise_on_plain_json(&mut error, text);
+
         let topic = match topic_of(text) {
             Some(topic) if is_to_many => format!(" to {topic}"),
             _ => String::new(),

@@ -387,6 +387,32 @@ async fn topic_list_without_a_token_says_that_topics_may_be_missing() {
 }
 
 #[tokio::test]
+async fn pub_with_jsonl_suggests_the_lines_option_for_ordinary_json_lines() {
+    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    let file = cluster.path("lines");
+    let path = file.to_str().expect("UTF-8");
+    let publish = |option: &str| repl(cluster.url(0), &["pub", "a", option, "--file", path]);
+
+    let ordinary_lines =
+        [(r#"{"name": "Ada"}"#, 1), (r#"{"type": "click"}"#, 1), (r#"{"value": 21, "unit": "C"}"#, 1), ("21", 2)];
+    for (line, exit_code) in ordinary_lines {
+        fs::write(&file, line).expect("written");
+
+        let output = run_command(publish("--jsonl")).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("use --lines instead"), "{line}: {error}");
+        assert_eq!(output.status.code(), Some(exit_code), "{line}: {error}");
+
+        assert_eq!(run(publish("--lines")).await.0, Some(0), "{line}");
+    }
+
+    // This line is meant as a message, so --lines would not help.
+    fs::write(&file, r#"{"value": 1, "end": "yes"}"#).expect("written");
+    let error = stderr_of(publish("--jsonl")).await;
+    assert!(error.contains("invalid-body") && !error.contains("--lines"), "{error}");
+}
+
+#[tokio::test]
 async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let file = cluster.path("lines");
