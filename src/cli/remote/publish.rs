@@ -126,8 +126,9 @@ pub(super) fn command() -> Command {
             option(
                 "output",
                 "FORMAT",
-                "`text` prints the message's id, or nothing with --lines or --jsonl. `json` prints each \
-                 published message in full",
+                "`text` prints the message's id, or nothing with --lines, --jsonl or --sse. `json` prints the message \
+                 in full, or with those options only each message's `id`, `seq` and `repeated`, and its `topic` if \
+                 there is no TOPIC",
             )
             .default_value("text")
             .value_parser(["text", "json"]),

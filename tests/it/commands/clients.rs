@@ -201,6 +201,8 @@ async fn pub_sub_and_topic_work_together() {
     assert_eq!(pipe(&["pub", "a", "--lines"], "true\n\n[]\n").await, (Some(0), String::new()));
     let (code, stored) = pipe(&["pub", "a", "--jsonl", "--output", "json"], r#"{"value": 5, "key": "5"}"#).await;
     assert!(code == Some(0) && stored.contains(r#""repeated":false"#), "{stored}");
+    let fields: serde_json::Map<_, _> = serde_json::from_str(&stored).expect("a JSON object");
+    assert!(fields.len() == 3 && fields.contains_key("id") && fields.contains_key("seq"), "as the help says: {stored}");
 
     let all = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format"];
     let format = "{seq} {topic} {type} {headers} {value}";
