@@ -47,6 +47,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! Nodes in one process share the clock that drives Raft's timeouts. When one node slows that clock, because its
+//! network is slow or it is a busy leader, the others also take longer to replace a failed leader. Safety doesn't
+//! depend on the clock, but give each node a process of its own in production.
+//!
 //! # Layers
 //!
 //! The modules are layers: each uses only lower ones, which a test checks. `ARCHITECTURE.md` describes them.
