@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn more_than_a_full_bucket_becomes_a_debt() {
+    async fn taking_more_than_a_full_bucket_leaves_a_debt_that_delays_later_requests() {
         let buckets = TokenBuckets::new(2.0, 10.0);
         assert!(buckets.take("a", 1_000));
         assert_eq!([1, 10, 1_000].map(|amount| buckets.wait(&"a", amount).as_millis()), [495_500, 500_000, 500_000]);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_key_that_is_charged_more_than_its_bucket_waits() {
+    async fn only_the_key_that_overdraws_its_bucket_has_to_wait() {
         let buckets = TokenBuckets::new(10.0, 10.0);
         let waits = [("a", 10), ("a", 5), ("b", 5)].map(|(key, amount)| buckets.charge(key, amount).as_millis());
         assert_eq!(waits, [0, 500, 0]);

@@ -227,7 +227,7 @@ fn the_storage_mode_runs_all_its_phases_and_deletes_most_of_the_data() {
 }
 
 #[test]
-fn each_operation_has_a_cost_at_two_sizes() {
+fn the_costs_mode_measures_each_operation_on_a_small_and_a_large_node() {
     let rows = rows("costs --size 10 --seconds 0.02");
     assert_eq!(rows.len(), 14);
     let (times, memories) = rows.split_at(11);
@@ -329,7 +329,7 @@ fn at_twice_the_stream_limit_clients_behind_nginx_wait_and_are_served_once_there
 }
 
 #[test]
-fn a_crowd_signs_in_through_an_application_and_its_leavers_are_logged() {
+fn a_crowd_signs_in_through_an_application_and_users_who_leave_appear_in_the_presence_log() {
     let row = crowd_on_one_node("--scenario sign-in --users 20 --leavers 10");
     assert_eq!((count(&row, "online"), count(&row, "true_leaves")), (20, 2), "{row}");
     assert!(count(&row["application"], "calls") >= 20, "{row}");

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_of_a_node_that_lacks_some_figures_is_read() {
+    fn a_load_report_with_missing_fields_can_be_parsed() {
         let load: Load = serde_json::from_str(r#"{"deliveries":7.0,"streams":2}"#).expect("a load");
         assert_eq!((load.deliveries, load.streams), (7.0, 2));
     }

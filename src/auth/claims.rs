@@ -289,7 +289,7 @@ mod tests {
     use crate::domain::TopicName;
 
     #[test]
-    fn a_subject_stays_within_one_level() {
+    fn a_subject_placeholder_fills_exactly_one_level_of_a_topic_pattern() {
         let check = |text: &str, subject: Option<&str>, expected: Option<&str>| {
             let found = pattern(text, subject).ok();
             assert_eq!(found.as_ref().map(Pattern::as_str), expected, "{text} for {subject:?}");

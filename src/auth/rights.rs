@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_independent() {
+    fn publish_subscribe_manage_and_admin_rights_do_not_imply_each_other() {
         let rights = Rights { publish: patterns(&["chat:*"]), subscribe: patterns(&["news:**"]), ..Rights::default() };
         assert!(rights.allow(Action::Publish, &name("chat:1")) && !rights.allow(Action::Subscribe, &name("chat:1")));
         assert!(rights.allow(Action::Subscribe, &name("news:a:b")) && !rights.allow(Action::Manage, &name("news:a:b")));

@@ -221,7 +221,7 @@ fn token_lifetime_is_limited() {
 }
 
 #[test]
-fn with_inboxes_users_write_to_all_and_read_their_own() {
+fn with_inboxes_enabled_a_user_may_publish_to_any_inbox_and_read_only_their_own() {
     let policy = TokenPolicy { inboxes: true, ..TokenPolicy::default() };
     let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let rights = |claims: Value| {
@@ -453,7 +453,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
 }
 
 #[test]
-fn tokens_with_an_audience_are_counted_if_none_is_required() {
+fn tokens_whose_audience_goes_unchecked_are_counted() {
     let audience = |audience: Option<&str>| UnsignedToken { audience: audience.map(str::to_owned), ..new_token() };
     let key = SigningKey::from_secret(SECRET).expect("a secret");
     let verifier = hmac_verifier();
@@ -603,7 +603,7 @@ fn a_secret_may_begin_with_a_brace_unless_it_resembles_json() {
 }
 
 #[test]
-fn a_check_value_is_an_hmac_of_the_cluster_id_and_fetched_keys_have_none() {
+fn a_key_fingerprint_is_an_hmac_of_the_cluster_id_and_keys_from_a_jwks_url_have_none() {
     let cluster = Uuid::from_bytes([b'c'; 16]);
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET), b"repl key check valuecccccccccccccccc");
     let expected = u64::from_be_bytes(tag.as_ref()[..8].try_into().expect("eight bytes"));

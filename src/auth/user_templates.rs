@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placeholder_names_a_top_level_claim_or_else_a_path() {
+    fn a_placeholder_is_looked_up_as_a_top_level_claim_first_and_then_as_a_nested_path() {
         check("a:{https://b.example/c}", &json!({ "https://b.example/c": "d" }), &["a:d"]);
         check("a:{o.p.id}", &json!({ "o": { "p": { "id": "nested" } } }), &["a:nested"]);
         check("a:{o.id}", &json!({ "o.id": "top", "o": { "id": "nested" } }), &["a:top"]);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn one_list_yields_a_pattern_for_each_usable_item_and_two_lists_yield_none() {
+    fn a_list_claim_yields_one_pattern_per_valid_item_and_two_list_claims_are_an_error() {
         let claims = json!({ "org": "acme", "teams": ["a", "*", null, ["b"], 7], "roles": ["admin"] });
         check("t:{org}:{teams}", &claims, &["t:acme:a", "t:acme:7", "an item of `teams` contains `:` or `*`"]);
         check("t:{other}:{teams}", &claims, &["`other` is missing or null"]);

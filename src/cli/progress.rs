@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_shows_time_and_size() {
+    fn the_progress_line_shows_the_elapsed_time_and_the_size() {
         let line = |bytes| line("saving", Duration::from_millis(61_900), bytes);
         assert_eq!(line(0), "saving, 61 s");
         assert_eq!(line(1_536), "saving, 61 s, 1 KiB");

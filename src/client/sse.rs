@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_can_end_anywhere() {
+    fn parsing_does_not_depend_on_where_the_stream_is_split_into_chunks() {
         let stream = ": hi\nretry: 1500\nid: 1\r\nevent: x\ndata: a\ndata:  b\r\rid: 2\n\ndata\n\ndata: ä\n\ndata: cut";
         let expected = [("x", "a\n b", Some("1")), ("", "", Some("2")), ("", "ä", Some("2"))];
         for cut in 0..=stream.len() {

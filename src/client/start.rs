@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_tail_that_opens_promptly_needs_no_second_request() {
+    async fn a_tail_subscription_that_opens_promptly_needs_no_second_request() {
         let mut start = Start::tail(1);
         start.parameter();
         assert!(start.accept_response(at(5_000)));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_message_that_has_interrupted_a_tail_is_delivered_by_the_next_stream() {
+    async fn a_message_that_makes_a_tail_subscription_reopen_is_delivered_by_the_new_stream() {
         let mut start = Start::tail(1);
         start.parameter();
         advance(Duration::from_millis(200)).await;
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_request_or_an_older_node_needs_one_more_request() {
+    async fn a_start_by_time_is_requested_again_after_a_slow_response_or_from_an_older_node() {
         for (cluster_time, after) in [(at(8_000), "1970-01-01T00:00:05Z"), (None, "3000ms")] {
             let mut start = Start::ago(Duration::ZERO);
             start.parameter();

@@ -375,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_address_has_a_host_and_perhaps_a_port() {
+    fn a_peer_address_is_a_host_with_an_optional_port() {
         let full = |text: &str| PeerAddress::parse(text).map(|address| address.with_port(7376));
         assert_eq!(full("10.0.0.5").as_deref(), Some("10.0.0.5:7376"));
         assert_eq!(full("node-2.example:9000").as_deref(), Some("node-2.example:9000"));
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_url_is_complete_and_a_host_gets_the_port() {
+    fn an_advertised_url_is_used_as_given_and_a_bare_host_gets_the_scheme_and_port() {
         let url = |text: &str| Advertised::parse(text).map(|advertised| advertised.url("http", 7375));
         assert_eq!(url("10.0.0.5").as_deref(), Some("http://10.0.0.5:7375"));
         assert_eq!(url("https://events.example/").as_deref(), Some("https://events.example"));

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn service_links_are_not_settings_and_no_setting_looks_like_one() {
+    fn kubernetes_service_link_variables_are_ignored_and_no_setting_collides_with_them() {
         let links = [
             ("REPL_SERVICE_HOST", "10.0.0.1"),
             ("REPL_SERVICE_PORT", "7375"),

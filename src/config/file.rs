@@ -122,12 +122,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_table_of_settings_or_an_error(text: String) {
+        fn any_text_parses_as_settings_or_fails_with_an_error(text: String) {
             let _ = parse(Path::new("repl.toml"), &text, &mut Vec::new());
         }
 
         #[test]
-        fn any_toml_is_a_table_of_settings_or_an_error(
+        fn any_toml_parses_as_settings_or_fails_with_an_error(
             text in "((listen|max-bytes|join|a\\.b|\\[t\\])( = )?(\"x\"|'|0x1f|99999999999999999999|-1|1e5|true|\\[|\\]|\\{|\\}|,|2026-01-01)?\n?){0,8}"
         ) {
             let _ = parse(Path::new("repl.toml"), &text, &mut Vec::new());

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_unexpanded_if_a_shell_or_a_template_would_have_changed_it() {
+    fn a_path_with_an_unexpanded_variable_tilde_or_template_is_detected() {
         for path in [
             "${VOLUME}/repl",
             "/data/node-$i",

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oversized_or_unreadable_file_is_refused() {
+    fn an_oversized_or_unreadable_secret_file_is_refused() {
         assert!(matches!(read(&[b'a'; ClusterSecret::LEN_BYTES_MAX + 1]), Err(SecretError::Long { .. })));
         assert!(matches!(ClusterSecret::read(Path::new("/nowhere/secret")), Err(SecretError::Unreadable { .. })));
         assert!(matches!(ClusterSecret::read(Path::new("/")), Err(SecretError::Unreadable { .. })));

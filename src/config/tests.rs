@@ -61,7 +61,7 @@ fn a_flag_beats_a_variable_which_beats_the_file_which_beats_the_default() {
 }
 
 #[test]
-fn the_origin_of_a_value_is_known() {
+fn the_source_of_each_setting_is_recorded() {
     let sources =
         try_load("max-age = '1h'\nmax-bytes = 1\n", "REPL_MAX_BYTES=2 --max-messages=3").expect("valid").sources;
     let origin = |field: &str| sources.origin(SETTINGS.iter().find(|setting| setting.field == field).expect(field));
@@ -122,7 +122,7 @@ fn a_node_without_a_key_is_refused_if_tokens_were_meant() {
 }
 
 #[test]
-fn templates_are_the_same_in_each_form_of_a_list() {
+fn user_templates_parse_the_same_from_a_flag_a_variable_and_a_file() {
     let with_key = |file: &str, args: &str| settings(file, &format!("--token-key-file=k {args}"));
     let clean = with_key("", "--user-subscribe=user:{sub},org:{https://app.example/org}:**");
     assert_eq!(clean.user_subscribe.len(), 2);
@@ -185,7 +185,7 @@ fn a_switch_is_read_in_any_case() {
 }
 
 #[test]
-fn faulty_policies_get_the_error_of_their_own_syntax() {
+fn invalid_policies_get_an_error_for_the_syntax_in_which_they_were_written() {
     for (policies, is_json) in [
         (r#"{"a:*":{"presence":true,}}"#, true),
         ("{'a:*':{'presence':True}}", true),
@@ -242,7 +242,7 @@ fn the_default_settings_give_the_default_retention() {
 }
 
 #[test]
-fn the_default_for_peers_is_the_next_port_and_loopback_unless_they_authenticate() {
+fn the_peer_address_defaults_to_the_next_port_and_to_loopback_unless_peers_authenticate() {
     let peer = |args: &str| settings("", args).peer_listen_address().to_string();
     assert_eq!(peer(""), "127.0.0.1:7376");
     assert_eq!(peer("--listen=[::1]:8000"), "[::1]:8001");
@@ -272,7 +272,7 @@ fn the_advertised_address_replaces_the_bound_one() {
 }
 
 #[test]
-fn retention_is_never_shorter_than_was_asked() {
+fn a_maximum_age_is_rounded_up_to_whole_seconds() {
     assert_eq!(settings("", "--max-age=1500ms").retention().max_age_seconds, 2);
 }
 
@@ -321,7 +321,7 @@ fn an_invalid_value_is_refused_with_its_location() {
 }
 
 #[test]
-fn the_template_shows_the_defaults() {
+fn the_settings_template_shows_the_defaults() {
     let template = template();
     assert_eq!(settings(&template, ""), Config::default());
     // Uncommenting the settings that have a default changes nothing.
@@ -445,7 +445,7 @@ fn a_cluster_node_that_listens_on_all_addresses_advertises_one() {
 }
 
 #[test]
-fn peers_have_a_port_of_their_own() {
+fn the_peer_port_must_differ_from_the_client_port() {
     check_refused(
         "--peer-listen=127.0.0.1:7375",
         "--peer-listen: 127.0.0.1:7375 is already used for clients: choose another port for peers",
@@ -462,7 +462,7 @@ fn an_election_waits_for_more_than_one_late_heartbeat() {
 
 proptest! {
     #[test]
-    fn any_input_is_settings_or_an_error(
+    fn any_input_yields_settings_or_an_error(
         raw_values in prop::collection::vec((0..SETTINGS.len(), "\\PC{0,12}|[0-9]{1,25}(ms|d|GiB)?|\\[?[0-9a-f:.]{1,9}\\]?:?[0-9]{0,6}"), 0..4),
         name in "(REPL_)?[A-Z_]{0,12}",
     ) {

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn endless_requests_do_not_hold_up_the_first() {
+    async fn a_steady_flow_of_requests_does_not_delay_a_batch_forever() {
         let (sender, queue) = mpsc::channel(10 * COALESCE_YIELDS_MAX);
         let producer = tokio::spawn(async move {
             while sender.send(()).await.is_ok() {

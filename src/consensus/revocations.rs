@@ -119,7 +119,7 @@ mod tests {
     use crate::domain::TicketId;
 
     #[test]
-    fn a_revocation_signals_only_those_that_it_names() {
+    fn a_revocation_notifies_only_the_watchers_of_the_revoked_user_or_token() {
         let watchers = Arc::<RevocationWatchers>::default();
         let watches = [("ada", "1"), ("ada", "2"), ("bob", "3")].map(|(subject, token)| {
             let (subject, ticket) = (Some(subject.to_owned()), Some(TicketId::of(token)));

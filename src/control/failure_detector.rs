@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_lags_opens_no_streams_after_fifteen_seconds_without_progress() {
+    fn a_lagging_node_refuses_new_streams_after_fifteen_seconds_without_progress() {
         let mut scenario = Scenario::new(false, true);
         scenario.cluster.local.raft.leader = Some(PEER);
         scenario.run(200);

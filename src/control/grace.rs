@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn users_of_a_lost_node_have_longer_if_any_node_is_silent() {
+    fn users_of_a_lost_node_get_more_time_to_reconnect_if_any_node_is_unresponsive() {
         // The expected times are three seconds short, because a node has been silent that long when it counts as lost.
         for (nodes, seconds) in
             [("uxu", Some(22)), ("uqu", Some(67)), ("uxquu", Some(67)), ("u", Some(67)), ("usq", None)]
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn steady_slow_sign_ins_extend_the_grace_period_only_by_their_duration() {
+    fn slow_sign_ins_extend_the_grace_period_only_by_the_time_that_one_takes() {
         let mut scenario = Scenario::new("uxu");
         report(&mut scenario.cluster, 3).longest_user_wait = Some(3 * SECOND);
         scenario.cluster.members[2].status_age = SECOND;
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_return_time_after_a_pause_grows_with_the_pause() {
+    fn the_longer_a_node_was_paused_the_more_time_its_users_get_to_reconnect() {
         for (nodes, pause, return_time) in [("uuu", 3, 15), ("uuu", 6, 18), ("uuu", 500, 60), ("uuq", 6, 60)] {
             let mut scenario = Scenario::new(nodes);
             scenario.cluster.now += pause * SECOND;
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_restarts_is_told_how_long_its_clients_need() {
+    fn a_restarted_node_is_told_how_long_its_clients_may_take_to_reconnect() {
         for (nodes, seconds) in [("uxu", 15), ("uqu", 47)] {
             let mut scenario = Scenario::new(nodes);
             scenario.run(10);

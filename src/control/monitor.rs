@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_at_its_watermark_gives_no_redundancy() {
+    fn a_node_with_a_nearly_full_disk_does_not_count_towards_the_failure_tolerance() {
         assert_eq!(["uuu", "uuf", "uuuuf"].map(|nodes| health(&cluster(nodes)).failure_tolerance), [1, 0, 1]);
     }
 

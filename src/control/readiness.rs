@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollout_is_held_until_the_cluster_first_has_a_voter_to_spare() {
+    fn readiness_holds_a_rollout_back_until_the_cluster_can_tolerate_the_loss_of_a_voter() {
         for (nodes, is_held) in [("uu", false), ("uud", true), ("uuxu", true), ("uuxuu", false), ("uxxuu", true)] {
             let mut rollout = Rollout::new(true);
             assert_eq!(rollout.probe(&cluster(nodes)).is_err(), is_held, "{nodes}");

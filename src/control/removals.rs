@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_removed_node_counts_as_having_come_back_only_if_it_must_have_stopped() {
+    fn a_removed_node_is_reported_as_restarted_only_if_it_must_have_stopped_in_between() {
         let mut removals = Removals::default();
         let now = Instant::now();
         let [running, down, unseen, just_removed, long_removed] = [1, 2, 3, 4, 5].map(NodeId::new);

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_report_is_as_small_among_thirty_nodes_as_among_three() {
+    fn a_repeated_health_report_has_the_same_small_size_with_three_nodes_and_with_thirty() {
         let bytes = [2, 29].map(|nodes| {
             let (first, _) = poll(report(nodes, 1), None);
             let (second, bytes) = poll(report(nodes, 2), Some(&first));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn older_versions_get_and_send_everything_as_json() {
+    fn health_reports_to_and_from_older_versions_are_sent_entirely_as_json() {
         let (json, readings) = report(3, 1).split(None);
         assert!(readings.is_none());
         let (known, _) = poll(report(2, 9), None);

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_permissions_fit_in_a_kibibyte_and_those_beyond_the_limit_are_unknown() {
+    fn a_record_of_a_hundred_permissions_fits_in_a_kibibyte_and_omits_those_beyond_its_limit() {
         let allowed = |count| {
             let patterns = (0..count).map(|room| Pattern::parse(&format!("room:{room}:*")).expect("a pattern"));
             Allowed::new(&patterns.collect::<Vec<_>>())

@@ -111,7 +111,7 @@ fn delivery_is_uncertain_if_the_stream_may_have_skipped_the_message() {
 }
 
 #[test]
-fn a_gap_counts_only_for_its_stream_its_topic_and_its_positions() {
+fn a_gap_is_blamed_for_a_missed_message_only_if_its_stream_topic_and_positions_match() {
     let with_gap = |(stream, topic, up_to)| {
         let topics = names([topic]);
         let up_to = [Position::new(up_to)].into();
@@ -183,7 +183,7 @@ fn a_narrowed_stream_is_reported_as_the_cause_until_another_stream_replaces_it()
 }
 
 #[test]
-fn a_stream_is_replaced_by_one_that_opens_around_its_end_on_any_node() {
+fn a_closed_stream_counts_as_replaced_if_another_opens_at_about_that_time_on_any_node() {
     let epoch = Cursor::parse("00000000-1").expect("a cursor").epoch;
     let is_replaced = |reason, opened| {
         let end = ended(5_000, reason, stream(7, 1_000, 1, 2));
@@ -317,7 +317,7 @@ fn delivery_is_uncertain_if_the_user_resumed_before_the_message_and_got_a_gap() 
 }
 
 #[test]
-fn a_not_sent_verdict_needs_records_that_reach_back_to_the_message() {
+fn a_message_is_reported_as_not_sent_only_if_the_records_reach_back_to_its_time() {
     let since = |horizon| judge(|stream, _, report| (stream.reads, report.horizon) = (names([8]), horizon));
     assert_eq!(since(Horizon::Dropped(at(99))), (Outcome::NotSent, "other-topic"));
     assert_eq!(since(Horizon::Dropped(at(100))), (Outcome::Unknown, "forgotten"));

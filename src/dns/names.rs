@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_a_slow_lookup_serves_later_callers_and_only_briefly() {
+    fn a_dns_result_is_reused_only_after_a_slow_lookup_and_only_briefly() {
         for (took_ms, asked_after_ms, is_reused) in
             [(5, 5, false), (199, 200, false), (200, 1_199, true), (10_000, 10_999, true), (10_000, 11_000, false)]
         {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_that_hangs_gets_one_more_query_and_the_first_result_counts() {
+    fn a_hanging_dns_lookup_is_retried_once_and_the_first_result_wins() {
         let began = Instant::now();
         let at = |millis| began + Duration::from_millis(millis);
         let mut names = Names::new();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_keeps_its_last_addresses_and_is_unresolved_from_its_first_failed_lookup() {
+    fn a_failed_lookup_marks_a_name_as_unresolved_but_keeps_its_last_addresses() {
         let began = Instant::now();
         let mut names = Names::new();
         let mut look_up = |second, found| {

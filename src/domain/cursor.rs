@@ -110,7 +110,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_cursor_or_an_error(text: String) {
+        fn any_text_parses_as_a_cursor_or_fails_with_an_error(text: String) {
             if let Ok(cursor) = Cursor::parse(&text) {
                 prop_assert_eq!(cursor.to_string(), text);
             }

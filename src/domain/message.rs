@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_cannot_forge_a_field() {
+    fn an_event_type_cannot_inject_an_sse_field() {
         for text in ["", "a\nb", "a\rb", "a\0b", "repl.gap", "open", "error"] {
             assert!(EventType::parse(text).is_err(), "{text:?}");
         }

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_intersection_is_a_pattern_or_none() {
+    fn intersecting_two_patterns_yields_a_valid_pattern_or_none() {
         let cases = [
             ("**", "orders:*", Some("orders:*")),
             ("orders:**", "*:1", Some("orders:1")),

@@ -158,7 +158,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_lookup_and_the_patterns_that_it_skips_together_yield_exactly_the_matches(
+        fn a_limited_lookup_and_a_scan_of_the_skipped_patterns_together_find_exactly_the_matches(
             patterns in prop::collection::btree_set("([ab*]|ab|\\*\\*)(:([ab*]|ab|\\*\\*)?){0,3}", 0..40),
             name in "([ab]|ab)(:([ab*]|ab|\\*\\*)?){0,3}",
             shapes_max in 0..10_usize,

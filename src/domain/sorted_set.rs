@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_stay_nearly_full_in_any_insertion_order_and_are_freed_with_their_items() {
+    fn tree_leaves_stay_nearly_full_in_any_insertion_order_and_are_freed_when_items_are_removed() {
         const ITEMS: usize = 40_000;
         let rising: Vec<_> = (0..ITEMS).collect();
         let falling = rising.iter().rev().copied().collect();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inbox_has_two_levels_and_one_user() {
+    fn an_inbox_name_is_the_prefix_inbox_and_exactly_one_user_id() {
         let inbox = |user: &str| TopicName::inbox(&UserId::parse(user).expect(user)).map(String::from);
         assert_eq!(inbox("ada").as_deref(), Some("inbox:ada"));
         assert_eq!((inbox("a:b"), inbox(&"x".repeat(250))), (None, None));

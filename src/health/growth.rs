@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_who_adds_in_small_steps_stands_out_among_many() {
+    fn a_user_with_many_small_additions_ranks_first_among_thousands_of_users() {
         let mut ranking = Ranking::default();
         for user in 0..10_000 {
             ranking.add(&user.to_string(), 10);

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_kept_with_the_worst_health_of_each_point() {
+    fn the_load_history_covers_an_hour_and_each_point_has_the_worst_health_of_its_interval() {
         let points = |seconds| history(seconds, |second| second).points(Timestamp::default());
         let statuses: Vec<_> = points(15).iter().map(|point| point.status).collect();
         assert_eq!(statuses, [Severity::Ok, Severity::Critical, Severity::Ok]);

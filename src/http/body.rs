@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_link_carries_any_body_but_a_trickle_is_refused() {
+    async fn a_body_is_accepted_over_a_slow_link_but_times_out_below_the_minimum_rate() {
         assert_eq!(read_at(4_000, false).await, Ok(240_000));
         assert_eq!(read_at(1_000, false).await, Err(ErrorCode::BodyTimeout));
     }

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_applies_to_repl_and_libraries_only_warn() {
+    fn the_log_level_applies_to_repl_while_libraries_log_only_warnings() {
         let count = |filter| {
             let act = || {
                 debug!("ours");

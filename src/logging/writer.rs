@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_after_an_incomplete_one_starts_on_its_own() {
+    fn a_line_that_follows_a_partly_written_one_starts_on_a_new_line() {
         /// A disk that is full after five bytes, until somebody makes room.
         #[derive(Clone, Default)]
         struct Disk(Arc<Mutex<(Vec<u8>, bool)>>);

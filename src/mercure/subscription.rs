@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_of_either_version_names_its_selector_and_subscriber() {
+    fn a_subscription_path_of_either_protocol_version_is_parsed_into_selector_and_subscriber() {
         for (rest, expected) in [
             ("", None),
             ("/exact", Some(("exact", None))),

@@ -160,7 +160,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_template_matches_exactly_its_expansions_and_they_contain_its_required_words(
+        fn a_uri_template_matches_exactly_its_expansions_which_all_contain_its_index_words(
             parts in prop::collection::vec((prop::sample::select(&EXPRESSIONS), "[a1/%]{0,2}"), 1..4),
             values in prop::collection::vec(prop::collection::vec("[a1/.?&=%]{0,3}|%1a", 3), 30),
         ) {

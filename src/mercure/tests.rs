@@ -108,7 +108,7 @@ fn a_pattern_with_a_stray_bracket_in_its_host_is_rejected() {
 }
 
 #[test]
-fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable() {
+fn a_private_update_is_delivered_only_if_one_of_its_topics_is_subscribed_and_one_is_authorized() {
     let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
     // What each stream subscribes to, and what its token may read.
     let filters = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reads_neither_await_nor_use_an_earlier_request_to_a_distant_leader() {
+    async fn a_read_sends_its_own_request_to_a_distant_leader_instead_of_waiting_for_an_earlier_one() {
         assert_eq!(request_times(RESPONSE_TIME, [0, 1, 2, 50]).await, [0, 4, 4, 50]);
     }
 }

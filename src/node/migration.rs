@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_of_the_streams_migrates_and_each_is_considered_once() {
+    fn the_requested_fraction_of_streams_migrates_and_no_stream_is_considered_twice() {
         let migrations = StreamMigrations::default();
         let mut streams: Vec<_> = (0..1_000).map(|_| migrations.listen()).collect();
         assert_eq!(count_migrating(&mut streams, &migrations), 0);

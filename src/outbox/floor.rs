@@ -158,7 +158,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_valid_read_from_the_floor_returns_the_same_rows_as_a_full_scan(
+        fn a_read_that_skips_the_ids_already_processed_returns_the_same_rows_as_a_full_scan(
             steps in prop::collection::vec((actions(), actions(), 0..900_u64, 1..4_usize), 0..80),
         ) {
             let mut database = Database::default();
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_advances_past_a_long_transaction_and_moves_back_when_that_ends() {
+    fn the_lowest_id_to_scan_advances_past_a_long_transaction_and_moves_back_when_that_ends() {
         let mut floor = Floor::new();
         let mut now = Instant::now();
         let long = BTreeSet::from([Writer { name: "long".to_owned(), is_prepared: false }]);

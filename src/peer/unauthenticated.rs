@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_newest_connection_evicts_the_oldest() {
+    async fn the_newest_unauthenticated_connection_evicts_the_oldest() {
         let peers = Arc::new(UnauthenticatedPeers::default());
         let mut queue: VecDeque<_> = (0..UNAUTHENTICATED_MAX).map(|_| peers.add()).collect();
         let oldest = queue.pop_front().expect("one");

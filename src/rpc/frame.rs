@@ -268,7 +268,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_frames_or_an_error_and_never_take_more_than_the_limit(bytes in almost_frames(), authenticated: bool) {
+        fn any_bytes_decode_as_frames_or_fail_and_never_allocate_more_than_the_limit(bytes in almost_frames(), authenticated: bool) {
             let (whole, error) = decode([bytes.as_slice()], authenticated);
             prop_assert_eq!(decode(bytes.chunks(1), authenticated), (whole.clone(), error));
             prop_assert!(!authenticated || whole.is_empty(), "a tag was guessed");
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn allocations_follow_the_bytes_that_have_arrived() {
+    fn the_decoder_allocates_in_proportion_to_the_bytes_received_and_not_to_the_announced_length() {
         let response = |bytes| Frame::Response { id: 7, payload: vec![7; bytes].into() };
         for (case, bytes) in [
             ("small frames", encode(&vec![response(100); 1_000], false).to_vec()),

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nothing_stays_in_the_buffer_of_a_transport_such_as_tls() {
+    async fn a_flush_also_empties_the_buffer_of_a_transport_such_as_tls() {
         let mut writer = FrameWriter::new(BufWriter::new(Vec::new()), None);
         writer.buffer.extend_from_slice(b"a frame");
         writer.flush().await.expect("written");

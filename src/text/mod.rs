@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_path_is_not_read_to_its_end() {
+    fn reading_an_endless_file_stops_at_the_size_limit() {
         assert_eq!(read(Path::new("/dev/zero")).expect_err("it has no end").kind(), ErrorKind::FileTooLarge);
     }
 

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_public_key_is_public_in_any_wrapping_and_a_private_one_is_not() {
+    fn a_public_key_in_any_encoding_is_recognized_as_not_secret_but_a_private_key_is_not() {
         for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_RSA_SHA256] {
             let key = KeyPair::generate_for(algorithm).expect("a key");
             let certificate = CertificateParams::default().self_signed(&key).expect("a certificate");
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_to_a_vault_is_public() {
+    fn a_reference_to_a_secret_manager_is_recognized_as_not_secret() {
         let references = [
             "op://production/x7k2mq4zj6hd3nbv5wcyt9p0ra/credential",
             "\"ref+vault://secret/repl#/token\",",
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placeholder_is_public() {
+    fn an_unexpanded_placeholder_is_recognized_as_not_secret() {
         let placeholders = [
             "${S3_V2_2026}",
             "$REPL_TOKEN_SECRET",
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn no_random_secret_is_public_however_it_begins() {
+    fn a_random_secret_is_never_mistaken_for_public_text_however_it_begins() {
         let printable: Vec<u8> = (b'!'..=b'~').collect();
         let alphabets: [&[u8]; 5] = [
             b"0123456789abcdef",

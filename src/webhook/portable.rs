@@ -86,7 +86,7 @@ mod tests {
     use crate::domain::JsonText;
 
     #[test]
-    fn only_what_a_decoder_fails_on_is_changed() {
+    fn only_json_values_that_some_decoders_reject_are_rewritten() {
         for (json, expected) in [
             (r#"["a\ud83d","\ude00\ud83d\ud83d\uDE00"]"#, "[\"a\u{fffd}\",\"\u{fffd}\u{fffd}\\ud83d\\uDE00\"]"),
             (r#"{"\u0000a":"\u0000","b\u0000":1}"#, "{\"\u{fffd}a\":\"\\u0000\",\"b\\u0000\":1}"),

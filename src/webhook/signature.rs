@@ -85,7 +85,7 @@ mod tests {
     const SECRET: &str = "c2VjcmV0LW9mLXR3ZW50eS1mb3VyLWJ5dGVz";
 
     #[test]
-    fn a_secret_signs_the_same_however_it_was_saved() {
+    fn a_secret_gives_the_same_signature_however_its_file_was_saved() {
         let sign = |text: &str| Secrets::parse(text).map(|secrets| secrets.sign("msg_1", 7, b"{}"));
         let signature = sign(SECRET).expect("a secret");
         for text in [format!("whsec_{SECRET}\r\n"), format!("\n \"whsec_{SECRET}\" \n")] {

@@ -334,7 +334,7 @@ fn a_downward_import_passes() {
 }
 
 #[test]
-fn a_module_only_reexports_its_own_old_names() {
+fn a_module_may_reexport_only_its_own_part_of_compat() {
     let violation = "src/state/mod.rs:1: `state` must not import `compat`";
     check_sample(check, "src/state/mod.rs", "pub use crate::compat::state::*;", &[]);
     check_sample(check, "src/broker/frame.rs", "pub use crate::compat::frame::*;", &[]);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_is_complete_with_its_last_byte() {
+    fn a_response_is_parsed_only_once_its_last_byte_has_arrived() {
         for whole in
             ["+OK\r\n", ":17\r\n", "-ERR no\r\n", "$5\r\n1-0-0\r\n", "$-1\r\n", "*2\r\n*1\r\n:1\r\n$1\r\na\r\n"]
         {

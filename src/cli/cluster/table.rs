@@ -173,7 +173,7 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
     }
 
     #[test]
-    fn ephemeral_nodes_are_named_and_counted() {
+    fn the_table_labels_ephemeral_nodes_and_the_summary_counts_them() {
         let mut cluster = health::tests::cluster(Some(1), &[("leader", "up"), ("learner", "up"), ("learner", "down")]);
         cluster.nodes[1..].iter_mut().for_each(|node| node.ephemeral = true);
         assert_eq!(rows(&cluster)[2][..3], ["2", "ephemeral", "up"]);

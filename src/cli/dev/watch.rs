@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_reported_once() {
+    fn each_change_of_a_role_state_or_leader_is_printed_once() {
         let view = |leader: Option<u64>, term: u64, roles: [&str; 2], states: [&str; 2]| {
             View::of(ClusterBody { term, ..cluster(leader, &[(roles[0], states[0]), (roles[1], states[1])]) })
         };

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_changes_to_a_repeated_list_are_printed() {
+    fn when_the_member_list_is_sent_again_only_the_differences_are_printed() {
         let member = |id: &str| json!({ "id": id, "since": "t", "data": { "name": id } });
         let change = |version: u64, joined: &[Value], updated: &[Value], left: &[&str]| {
             json!({

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_shown_as_options_take_them() {
+    fn retention_limits_are_printed_in_the_units_that_the_options_accept() {
         for (bytes, text) in [(16 << 20, "16MiB"), (5_000_000, "5MB"), (1_025, "1025B"), (0, "0B")] {
             assert_eq!(in_units(bytes, &SIZES), text);
             assert_eq!(size(text).expect("a size").bytes(), bytes);

@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_contains_placeholders() {
+    fn placeholders_in_an_output_format_are_replaced_with_the_fields_of_the_message() {
         let message: Message = serde_json::from_str(
             r#"{"id":"k-1","topic":"a:b","seq":2,"value":{"x": 1},"headers":{"h":"t"},"createdAt":"2026-11-21T00:00:00.000Z"}"#,
         )

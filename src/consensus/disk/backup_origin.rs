@@ -77,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn ids_decide_if_both_backups_have_one() {
+    fn backups_that_both_have_a_cluster_id_are_compared_by_that_id() {
         let old = origin(Some(1), 3, Some(100));
         assert!(old.is_same_cluster(&origin(Some(1), 9, None)));
         assert!(!old.is_same_cluster(&origin(Some(2), 3, Some(100))));
     }
 
     #[test]
-    fn a_backup_without_an_id_needs_the_same_membership_and_oldest_topic() {
+    fn a_backup_without_a_cluster_id_is_compared_by_its_membership_and_oldest_topic() {
         let old = origin(None, 3, Some(100));
         assert!(old.is_same_cluster(&origin(Some(1), 3, Some(100))));
         assert!(!old.is_same_cluster(&origin(Some(1), 3, Some(200))), "started empty");

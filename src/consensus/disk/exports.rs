@@ -371,7 +371,7 @@ mod tests {
     use crate::storage::{Change, Store};
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_may_take_minutes_to_begin_to_install_and_to_catch_up() {
+    async fn a_follower_counts_as_catching_up_even_if_installing_a_snapshot_takes_minutes() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("an empty store");
         let applied = Some(LogId { leader_id: 1.into(), index: 7 });
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_export_outlasts_a_chunk_timeout_but_not_attempts_that_read_nothing() {
+    async fn a_snapshot_export_is_kept_after_a_chunk_times_out_but_dropped_if_attempts_read_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("an empty store");
         let rows = (0..40_u8).map(|number| Change::Put { key: vec![number], value: vec![number; 60_000] });

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_probe_discards_an_interrupted_snapshot_only_if_there_is_no_room() {
+    async fn a_disk_space_probe_discards_a_partial_snapshot_only_if_the_new_one_would_not_fit() {
         let mut fixture = Fixture::restarted_in_mid_transfer().await;
         let offer = fixture.exports.offer(&fixture.leader, None).await.expect("exported");
         let source = serve_snapshots(fixture.exports.clone(), NO_FAULT).await;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_pass_over_the_topics_counts_as_progress() {
+    async fn processing_the_topics_of_a_received_snapshot_counts_as_progress() {
         let fixture = Fixture::new().await;
         let (leader, follower) = (fixture.leader.store(), fixture.follower.store());
         let export = leader.export(&fixture.dir.path().join("export")).expect("exported");
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_journal_from_before_a_restart_expires() {
+    async fn a_partial_snapshot_from_before_a_restart_is_discarded_when_it_expires() {
         let mut fixture = Fixture::restarted_in_mid_transfer().await;
         fixture.receiver.discard_if_expired(Instant::now()).await;
         assert!(fixture.bytes_in("incoming") > 0);

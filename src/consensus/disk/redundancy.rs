@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_majority_of_all_voters_has_counts_as_copied() {
+    fn an_entry_counts_as_replicated_only_if_a_majority_of_all_voters_has_it() {
         assert_eq!(copy_upto(&[&[1, 2, 3]], &[(1, 9), (2, 7)]), Some(7));
         assert_eq!(copy_upto(&[&[1, 2, 3, 4, 5]], &[(1, 9), (2, 8), (3, 7), (4, 1)]), Some(7));
         assert_eq!(copy_upto(&[&[1, 2, 3]], &[(1, 9)]), None, "a voter is down");

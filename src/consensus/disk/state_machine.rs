@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_that_wait_to_be_applied_leave_large_proposals_in_the_log() {
+    async fn large_entries_are_not_held_in_memory_while_they_wait_to_be_applied() {
         let mut fixture = Fixture::new();
         let log = Log::open(&fixture.dir.path().join("log"), LogOptions::default()).expect("an empty log");
         let mut log = LogStorage::new(log, ElectionBackoff::new(Duration::from_secs(1)));

@@ -306,7 +306,7 @@ mod tests {
     use crate::consensus::testing::start_first_node;
 
     #[tokio::test]
-    async fn low_space_ends_pacing_before_the_next_round() {
+    async fn low_disk_space_makes_background_io_urgent_at_once() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let store = consensus.replica().store();

@@ -105,7 +105,7 @@ mod tests {
         [(0, ENTRY), (2, COMMIT), (2, ENTRY), (4, COMMIT), (4, ENTRY), (6, COMMIT), (50, ENTRY), (52, COMMIT)];
 
     #[tokio::test(start_paused = true)]
-    async fn commits_in_a_burst_travel_with_entries_and_the_last_one_follows_soon() {
+    async fn during_a_burst_the_commit_index_is_sent_with_the_entries_and_soon_after_the_last_one() {
         let expected = [(0, ENTRY), (2, COMMIT), (2, ENTRY), (4, ENTRY), (7, COMMIT), (50, ENTRY), (52, COMMIT)];
         assert_eq!(sent(&CommitPiggyback::default(), &BURST).await, expected);
     }

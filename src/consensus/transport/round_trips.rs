@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_get_one_and_a_half_round_trips_for_their_responses() {
+    fn the_heartbeat_timeout_grows_to_one_and_a_half_round_trips() {
         let scales = |now, round_trips: [u64; 6]| round_trips.map(|trip| timeout_scale_for(now, ms(trip), ms(60)));
         // On a local network nothing changes.
         assert_eq!(scales(1, [0, 1, 40, 41, 100, 250]), [1, 1, 1, 2, 3, 7]);

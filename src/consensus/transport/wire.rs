@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leadership_transfer_adds_one_byte_to_a_vote_request_and_overrides_only_the_previous_lease() {
+    fn a_vote_request_for_a_leadership_transfer_has_one_more_byte_and_overrides_only_the_old_leader_lease() {
         let leader = |term| Vote::new_committed(term, NodeId::new(2));
         let ordinary = VoteRequest::new(Vote::new(3, NodeId::new(1)), Some(log_id(2, 4)));
         let transfer = VoteRequest { leadership_transfer_from: Some(leader(2)), ..ordinary };
@@ -444,7 +444,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_message_or_an_error(bytes: Vec<u8>) {
+        fn any_bytes_decode_as_a_message_or_fail_with_an_error(bytes: Vec<u8>) {
             let _ = Append::decode(&Bytes::from(bytes.clone()));
             let _ = decode::<AppendReply>(&bytes);
             let _ = decode::<RequestVote>(&bytes);

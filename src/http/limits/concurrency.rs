@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_has_its_own_permits_and_is_forgotten_without_any() {
+    fn each_key_has_its_own_permits_and_is_forgotten_when_all_are_released() {
         let limit = ConcurrencyLimit::new(2);
         let [one, two] = [limit.acquire("a"), limit.acquire("a")];
         assert!(one.is_some() && two.is_some() && limit.acquire("a").is_none());

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_quota_refills_over_a_day_and_allows_no_debt() {
+    async fn a_daily_quota_refills_over_a_day_and_cannot_be_overdrawn() {
         let quota = DailyQuota::new(Some(86_400));
         let ada = RateLimitKey::Subject("ada".to_owned());
         assert_eq!(quota.take(&ada, 86_401), Err(None));

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn rejections_count_as_lasting_only_if_they_outlast_a_burst() {
+    async fn rejections_count_as_persistent_only_if_they_continue_for_several_seconds() {
         let refusals = Refusals::default();
         let lasting = || refusals.recent().get(&Limit::PublishRate).map(RecentRefusals::is_lasting);
         for expected in [false, false, true] {

@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_without_a_leader_is_told_how_to_get_one() {
+    fn the_error_for_a_membership_change_without_a_leader_says_to_start_the_missing_voters() {
         let problem = format!("{:?}", Problem::from(AdminCommandError::NoLeader));
         assert!(problem.contains("Start the missing voters first, even to remove one"), "{problem}");
     }

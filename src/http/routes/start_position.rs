@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_a_cursor_a_word_a_duration_or_a_time() {
+    fn a_start_position_is_a_cursor_a_keyword_a_duration_or_a_time() {
         let cursor = Cursor::parse("00000000-7").expect("a cursor");
         assert_eq!(parse("00000000-7"), Ok(After::Absolute(Start::Cursor(cursor))));
         assert_eq!(parse("now"), Ok(After::Absolute(Start::Now)));

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synonym_maps_to_our_parameter_if_its_value_fits() {
+    fn a_synonym_such_as_since_maps_to_the_real_parameter_only_if_its_value_is_valid_for_it() {
         let meant = [("from", "earliest"), ("since", "10m"), ("last", "5"), ("from", "mail"), ("last", "page")];
         let meant = meant.map(|(name, value)| parameter_for_synonym(name, value.as_bytes()));
         assert_eq!(meant, [Some("after"), Some("after"), Some("tail"), None, None]);

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backend_is_refunded_one_connection_for_each_that_it_opens() {
+    async fn connections_of_a_backend_do_not_use_up_the_connection_rate_limit() {
         let limits = Limits { connections_per_address_max: 3, connection_rate_max: 1, ..Limits::default() };
         let admission = Arc::new(Admission::new(&limits));
         let backend = |is_service| {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_address_has_a_limit_of_open_connections_and_one_of_new_ones() {
+    async fn each_address_has_a_limit_on_open_connections_and_a_limit_on_the_connection_rate() {
         let limits = Limits { connections_per_address_max: 3, connection_rate_max: 1, ..Limits::default() };
         let admission = Admission::new(&limits);
         let admit = |last: u8| admission.admit(remote(last));
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_streams_of_a_connection_share_a_permit_that_ends_with_them() {
+    fn the_streams_of_a_connection_share_one_permit_which_is_released_with_the_last_of_them() {
         let limits = Limits { connections_max: 2, ..Limits::default() };
         let admission = Arc::new(Admission::new(&limits));
         let [one, two] = [1, 2].map(|last| connect(&admission, remote(last)).expect("below the limit").0);

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn heads_and_idling_have_separate_timeouts() {
+    async fn request_headers_and_idle_connections_have_separate_timeouts() {
         let state = Arc::new(ConnectionState::new(&Limits {
             head_timeout: 10 * SECOND,
             idle_timeout: 60 * SECOND,
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn http2_pings_are_not_request_heads() {
+    async fn http2_pings_do_not_count_as_the_start_of_a_request() {
         let state = Arc::new(ConnectionState::new(&Limits { idle_timeout: 60 * SECOND, ..Limits::default() }));
         drop(state.begin_request(Version::HTTP_2));
         advance(SECOND).await;

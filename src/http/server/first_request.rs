@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_head_is_read_to_its_end_in_pieces_of_any_size() {
+    async fn request_headers_are_read_completely_in_pieces_of_any_size() {
         for head in ["GET / HTTP/1.1\r\nhost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
             for piece in 1..=head.len() {
                 assert_eq!(read_in_pieces(head.as_bytes(), piece).await.as_deref(), Some(head.as_bytes()), "{piece}");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reading_stops_if_it_can_not_be_a_head() {
+    async fn reading_stops_at_bytes_that_are_not_http_and_at_oversized_headers() {
         for other in [&[0x16, 3, 1, 2, 0][..], b"repl\x02\x01"] {
             assert_eq!(read_in_pieces(other, other.len()).await.as_deref(), Some(other));
         }

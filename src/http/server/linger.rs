@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn lingering_ends_with_the_client_or_at_a_limit() {
+    async fn a_lingering_close_ends_when_the_client_closes_or_at_a_size_or_time_limit() {
         let started = Instant::now();
         linger(&mut &b"the rest"[..]).await;
         linger(&mut repeat(b'x')).await;

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_head_and_the_first_chunks_are_sent_when_the_stream_waits_or_ends() {
+    async fn headers_and_the_first_chunks_are_buffered_until_the_stream_waits_or_ends() {
         for (ends, expected) in [(false, "head first"), (true, "head first0\r\n\r\n")] {
             let (mut client, server) = duplex(100);
             let socket = StreamSocket::new(server, b"head ".to_vec(), STALL);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_waiting_task_continues_a_partial_write_until_it_stalls() {
+    async fn a_partial_write_continues_in_the_background_until_the_client_stalls() {
         let (mut client, server) = duplex(1);
         let socket = Arc::new(StreamSocket::new(server, Vec::new(), STALL));
         let shared = Arc::clone(&socket);

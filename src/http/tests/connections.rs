@@ -98,7 +98,7 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
 }
 
 #[tokio::test]
-async fn a_check_for_buffering_needs_room_for_a_stream_and_frees_it_afterwards() {
+async fn a_proxy_buffering_check_counts_against_the_stream_limit_only_while_it_runs() {
     // One of the connections is reserved, which leaves two for streams.
     let server = Server::with(Limits { connections_max: 3, ..Limits::default() }).await;
     let mut page = server.connect().await;

@@ -108,7 +108,7 @@ fn runs(stream: &str) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn messages_evicted_while_the_page_after_a_gap_loads_get_a_second_gap() {
+async fn messages_that_are_evicted_while_a_replay_continues_after_a_gap_cause_a_second_gap() {
     let api = Api::with_stored(&["a", "b", "c"]).await;
     let mut streams = Vec::new();
     for query in ["topic=a", "topic=b&topic=none&format=value", "match=c&format=text"] {
@@ -138,7 +138,7 @@ async fn a_deletion_during_a_replay_is_a_gap_in_its_topic_alone() {
 }
 
 #[tokio::test]
-async fn forgotten_deletions_get_an_unnamed_gap_beside_the_gap_that_names_recent_ones() {
+async fn a_gap_names_recently_deleted_topics_and_a_second_gap_without_names_covers_older_deletions() {
     let api = Api::with_topics(&["first"]).await;
     let cursor = api.post("/topics/first", r#"{"value":1}"#).await.at("/id");
     let come_and_go = |name: String| [publish(&name), delete(&name)];
@@ -197,7 +197,7 @@ async fn a_replay_of_many_topics_holds_few_of_them_in_memory_and_misses_none() {
 }
 
 #[tokio::test]
-async fn a_page_whose_rows_are_deleted_while_it_is_loaded_is_planned_again() {
+async fn a_history_page_is_read_again_if_its_messages_are_deleted_while_it_loads() {
     let api = Api::with_stored(&["a"]).await;
     let evict = async |kept| {
         api.keep("a", kept).await;
@@ -228,7 +228,7 @@ async fn with_parts() -> (Api, String) {
 }
 
 #[tokio::test]
-async fn a_raw_stream_that_resumes_among_parts_gets_the_whole_event_or_a_gap() {
+async fn a_raw_stream_that_resumes_inside_a_split_event_gets_the_whole_event_or_a_gap() {
     let (api, between) = with_parts().await;
     let read = async || {
         let body = api.get_raw(&format!("/topics/a/sse?format=raw&after={between}"), None).await.into_body();
@@ -243,7 +243,7 @@ async fn a_raw_stream_that_resumes_among_parts_gets_the_whole_event_or_a_gap() {
 }
 
 #[tokio::test]
-async fn a_raw_stream_breaks_if_parts_expire_while_it_sends_them() {
+async fn a_raw_stream_fails_if_parts_of_a_split_event_expire_while_it_sends_them() {
     let (api, _) = with_parts().await;
     let mut body = api.get_raw("/topics/a/sse?format=raw", None).await.into_body();
     read_until(&mut body, "data: bc").await;

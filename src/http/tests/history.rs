@@ -80,7 +80,7 @@ async fn a_page_of_large_messages_ends_early() {
 }
 
 #[tokio::test]
-async fn a_query_is_checked() {
+async fn invalid_query_parameters_are_rejected() {
     let api = with_values(1..=1).await;
     for query in ["limit=0", "limit=1001", "reverse=1", "reverse=true&reverse=true", "from=1", "after=x&after=y"] {
         assert_eq!(api.get(&format!("/topics/t/messages?{query}")).await.code(), "invalid-query", "{query}");

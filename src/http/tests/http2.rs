@@ -194,7 +194,7 @@ async fn a_response_blocked_by_flow_control_ends_when_its_client_disconnects() {
 }
 
 #[tokio::test]
-async fn a_client_that_expects_100_continue_gets_it_unless_its_head_is_refused() {
+async fn a_client_that_expects_100_continue_gets_it_unless_its_headers_are_refused() {
     let (_server, Client(mut client, _)) = start(Limits::default()).await;
     let mut publish = |media_type| {
         let request = Request::post("http://localhost/topics/t").header("expect", "100-Continue");

@@ -18,7 +18,7 @@ impl Api {
 }
 
 #[tokio::test]
-async fn only_a_manager_ends_an_inbox() {
+async fn only_a_user_with_the_manage_permission_can_close_an_inbox() {
     let (api, end) = (Api::with(with_inboxes()).await, json!({ "value": 1, "end": true }));
     for writer in [token_of("eve", &[]), token_of("backend", &["**"])] {
         assert_eq!(api.post_as(&writer, "/topics/inbox:ada", &end).await.code(), "forbidden");
@@ -39,7 +39,7 @@ async fn setting_the_default_end_permission_does_not_raise_the_data_format() {
 }
 
 #[tokio::test]
-async fn a_topic_or_its_policy_reserves_end_for_managers() {
+async fn a_topic_or_its_policy_can_require_the_manage_permission_for_closing_it() {
     let api = Api::with_auth(&["open", "patched", "bulk:1"]).await;
     let (manager, writer) = (token(&["**"], &[], &["**"], true), token(&["**"], &[], &[], false));
     let change = async |method, path, body: Value| api.send_as(&manager, json(method, path, body.to_string())).await;

@@ -65,7 +65,7 @@ async fn streams_share_the_bytes_of_a_list_while_other_rooms_change() {
 }
 
 #[tokio::test]
-async fn versions_of_a_list_share_most_of_their_bytes() {
+async fn successive_versions_of_a_member_list_share_most_of_their_memory() {
     let api = with_room().await;
     let mut members = join(&api, 10..1_500).await;
     let mut pieces_by_address = HashMap::new();
@@ -107,7 +107,7 @@ async fn a_member_list_is_complete_through_the_library_and_while_the_node_stops(
 }
 
 #[tokio::test]
-async fn a_stream_with_a_usable_version_gets_only_the_changes() {
+async fn a_stream_that_resumes_with_a_known_member_list_version_gets_only_the_changes() {
     let api = with_room().await;
     let _first = join(&api, 0..1).await;
     let cursor = api.app().node.cursor();
@@ -138,7 +138,7 @@ async fn a_stream_with_a_usable_version_gets_only_the_changes() {
 }
 
 #[tokio::test]
-async fn no_version_reveals_the_members_of_a_deleted_topic() {
+async fn no_member_list_version_that_a_client_claims_reveals_the_members_of_a_deleted_topic() {
     let api = with_room().await;
     let earlier = join(&api, 0..1).await;
     api.delete("/topics/room").await;

@@ -109,7 +109,7 @@ async fn rate_limits_count_lines_and_new_topics() {
 }
 
 #[tokio::test]
-async fn a_batch_beyond_the_burst_is_charged_only_for_the_messages_that_it_stores() {
+async fn a_batch_that_exceeds_the_rate_limit_burst_is_charged_only_for_the_messages_that_it_stores() {
     let api = Api::with(Options { publish_rates: RateLimiter::for_publishes(1), ..Options::default() }).await;
     api.post("/topics", r#"{"name":"t"}"#).await;
     // The status of 1,000 lines, and the minutes until the next batch may follow.
@@ -146,7 +146,7 @@ async fn a_rate_limited_retry_of_a_batch_is_told_that_the_first_attempt_may_be_s
 }
 
 #[tokio::test]
-async fn the_total_limit_counts_the_lines_of_a_topic_together() {
+async fn the_total_storage_limit_applies_to_the_sum_of_the_lines_of_a_batch_for_each_topic() {
     let api = Api::with_node(Options::default(), |node| node.total_bytes_max = Some(25_000)).await;
     let large = |topic| json!({ "topic": topic, "value": "x".repeat(10_000) });
     for (topic, count) in [("short", 1), ("long", 3)] {

@@ -285,7 +285,7 @@ async fn hub_history_is_hidden_from_the_native_api() {
 }
 
 #[tokio::test]
-async fn publishers_with_other_rights_have_their_own_keys_and_ids() {
+async fn publishers_with_different_rights_do_not_share_idempotency_keys_or_update_ids() {
     let api =
         Api::with_hub(Hub { storage_settings: Retention { max_messages: 5, ..Retention::default() }.into(), ..hub() })
             .await;
@@ -358,7 +358,7 @@ async fn a_stream_with_costly_selectors_falls_behind_and_still_gets_its_updates(
 }
 
 #[tokio::test]
-async fn a_token_may_name_any_public_url_of_the_hub() {
+async fn the_audience_of_a_token_may_be_any_public_url_of_the_hub() {
     let url = |host: &str| format!("https://{host}{PATH}");
     let urls = ["a.example", "b.example"].map(|host| crate::mercure::HubUrl::parse(&url(host)).expect("a URL")).into();
     let api = Api::with_hub(Hub { policy: HubPolicy { urls, ..hub().policy }, ..hub() }).await;

@@ -64,7 +64,7 @@ async fn a_poll_ends_once_it_has_delivered_a_message_or_a_gap() {
 }
 
 #[tokio::test]
-async fn a_wait_that_is_no_duration_is_ignored() {
+async fn a_wait_parameter_that_is_not_a_duration_is_ignored() {
     let api = Api::start().await;
     for wait in ["true", "", "-1", "%ff"] {
         let response = api.get_raw(&format!("/sse?topic=news&wait={wait}"), None).await;

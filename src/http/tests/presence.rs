@@ -42,7 +42,7 @@ pub(super) async fn with_room() -> Api {
 }
 
 #[tokio::test]
-async fn a_recheck_ends_only_the_streams_of_members_whose_clients_can_come_back() {
+async fn a_presence_recheck_closes_only_the_streams_of_members_whose_clients_can_reconnect() {
     let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
     for name in ["room", "plain"] {
         api.post("/topics", json!({ "name": name, "presence": name == "room" }).to_string()).await;
@@ -69,7 +69,7 @@ async fn a_recheck_ends_only_the_streams_of_members_whose_clients_can_come_back(
 }
 
 #[tokio::test]
-async fn a_recheck_skips_a_stream_whose_reconnect_would_get_404() {
+async fn a_presence_recheck_skips_a_stream_whose_reconnect_would_get_404() {
     let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
     api.put("/policies/room", r#"{"presence":true,"autoCreate":true}"#).await;
     let mut spared = api.get_raw("/topics/room/sse?as=ada", None).await.into_body();
@@ -82,7 +82,7 @@ async fn a_recheck_skips_a_stream_whose_reconnect_would_get_404() {
 }
 
 #[tokio::test]
-async fn a_proxy_asks_for_a_recheck_with_a_header() {
+async fn a_proxy_can_request_presence_rechecks_with_a_header() {
     let api = with_room().await;
     let asking = |interval| {
         with_headers(request(Method::GET, "/sse?topic=room&as=ada", ""), &[("repl-presence-recheck", interval)])

@@ -181,7 +181,7 @@ async fn details_of_internal_errors_are_not_sent_to_clients() {
 }
 
 #[tokio::test]
-async fn a_panic_is_a_problem_and_the_next_request_is_served() {
+async fn a_panic_becomes_an_error_response_and_the_next_request_is_served() {
     async fn panics() {
         panic!("for the test");
     }
@@ -192,7 +192,7 @@ async fn a_panic_is_a_problem_and_the_next_request_is_served() {
 }
 
 #[tokio::test]
-async fn a_path_without_a_route_and_a_method_without_a_handler_are_problems() {
+async fn an_unknown_path_and_an_unsupported_method_get_error_responses() {
     let api = Api::start().await;
     for path in ["/topics/", "/topics/a//b", "/topics/a/sse/", "/Topics", "//", "/sse/x"] {
         for method in [Method::GET, Method::POST, Method::DELETE] {

@@ -28,7 +28,7 @@ async fn a_publish_returns_the_stored_message() {
 }
 
 #[tokio::test]
-async fn null_is_a_value_and_a_missing_value_is_a_problem() {
+async fn null_is_a_valid_value_and_a_missing_value_is_rejected() {
     let api = Api::with_topics(&["t"]).await;
     assert_eq!(api.post("/topics/t", r#"{"value":null,"headers":null,"type":null}"#).await.status, StatusCode::CREATED);
     let missing = api.post("/topics/t", "{}").await;

@@ -98,7 +98,7 @@ fn any_body_gets_a_response() {
 }
 
 #[test]
-fn any_topic_name_makes_the_round_trip_or_is_a_problem() {
+fn any_topic_name_round_trips_or_gets_an_error_response() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let api = runtime.block_on(Api::start());
     proptest!(|(name in "\\PC{0,8}|[%./:?#&+ ]{1,6}|\\p{Any}{0,4}")| {

@@ -145,7 +145,7 @@ async fn one_port_speaks_http_1_and_cleartext_http_2() {
 }
 
 #[tokio::test]
-async fn a_stream_sends_head_and_first_bytes_before_any_event() {
+async fn a_stream_sends_its_headers_and_first_bytes_before_any_event() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.send_get("/sse?topic=t").await;
@@ -276,7 +276,7 @@ async fn over_http_1_0_a_stream_has_no_chunks() {
 }
 
 #[tokio::test]
-async fn a_head_that_takes_too_long_closes_the_connection_even_if_bytes_keep_coming() {
+async fn request_headers_that_take_too_long_close_the_connection_even_if_bytes_keep_coming() {
     let server = Server::with(Limits { head_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut silent = server.connect().await;
     let mut partial = server.connect().await;
@@ -517,7 +517,7 @@ async fn a_stop_ends_streams_cleanly_and_closes_idle_connections() {
 }
 
 #[tokio::test]
-async fn a_request_that_crosses_a_stop_is_answered_and_is_the_last_of_its_connection() {
+async fn a_request_that_arrives_during_shutdown_is_answered_and_its_connection_is_closed() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.check_alive().await;

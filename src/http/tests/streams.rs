@@ -219,7 +219,7 @@ async fn a_stream_ends_at_the_replay_limit_and_the_next_one_resumes() {
 }
 
 #[tokio::test]
-async fn head_has_the_headers_of_the_stream_and_no_body() {
+async fn a_head_request_gets_the_headers_of_the_stream_and_no_body() {
     let api = Api::with_topics(&["t"]).await;
     for path in ["/topics/t/sse", "/sse?topic=t"] {
         let response = api.handle(request(Method::HEAD, path, "")).await;
@@ -323,7 +323,7 @@ async fn admins_can_list_streams_in_pages() {
 }
 
 #[tokio::test]
-async fn a_stream_after_the_current_cursor_has_what_comes_next() {
+async fn a_stream_that_starts_at_the_current_cursor_gets_only_later_messages() {
     let api = Api::with_topics(&["a", "b:*"]).await;
     api.post("/topics/a", r#"{"value":"before"}"#).await;
     let cursor = api.get("/cursor").await.at("/cursor");

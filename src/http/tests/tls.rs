@@ -134,7 +134,7 @@ async fn handshakes_have_a_timeout_and_a_limit() {
 }
 
 #[tokio::test]
-async fn silent_clients_keep_nobody_from_a_handshake_and_their_number_is_bounded() {
+async fn silent_clients_do_not_block_other_handshakes_and_their_number_is_bounded() {
     let tls =
         TlsServer::start(Limits { handshake_timeout: WAIT_TIMEOUT * 6, handshakes_max: 1, ..Limits::default() }).await;
     tls.server.api.post("/topics", r#"{"name":"t"}"#).await;

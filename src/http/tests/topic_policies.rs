@@ -81,7 +81,7 @@ async fn a_policy_that_existing_topics_do_not_follow_names_the_command_that_upda
 }
 
 #[tokio::test]
-async fn only_the_default_age_causes_a_warning_beside_a_later_expiry() {
+async fn an_expiry_beyond_the_message_age_limit_causes_a_warning_only_if_that_limit_is_the_default() {
     let api = Api::start().await;
     for (name, settings, has_warning) in [
         ("default", r#"{"expireAfterSeconds":100000}"#, true),

@@ -122,7 +122,7 @@ async fn a_name_in_a_path_is_decoded_exactly_once() {
 }
 
 #[tokio::test]
-async fn an_invalid_name_is_a_problem_in_paths_queries_and_bodies() {
+async fn an_invalid_name_is_rejected_in_paths_queries_and_bodies() {
     let api = Api::start().await;
     for path in ["%ff", "a%00", "%0A", "$sys", "repl.x", "*", &"x".repeat(256)] {
         assert_eq!(api.get(&format!("/topics/{path}")).await.code(), "invalid-topic-name", "{path}");

@@ -14,7 +14,7 @@ async fn trace(traceparents: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_problem_has_the_trace_id_of_the_request() {
+async fn an_error_response_has_the_trace_id_of_the_request() {
     assert_eq!(trace(&[TRACEPARENT]).await, &TRACEPARENT[3..35]);
     let future_version = format!("01{}-more", &TRACEPARENT[2..]);
     assert_eq!(trace(&[&future_version]).await, &TRACEPARENT[3..35]);

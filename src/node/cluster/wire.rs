@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_an_older_version_ends_early() {
+    fn a_status_from_an_older_version_is_decoded_without_the_newer_fields() {
         let read = |bytes: Bytes| {
             let StatusReply { time, format, report, .. } = StatusReply::decode(&bytes).expect("a status");
             (time, format, report)

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_at_the_first_missing_position() {
+    fn a_cached_page_ends_at_the_first_message_that_is_not_in_the_cache() {
         let cache = FrameCache::default();
         assert_eq!(found(&cache, 1..9, 300), 0);
         insert(&cache, (1..=5).chain(7..=9), 300);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_frames_are_overwritten_and_never_found_in_part() {
+    fn the_cache_overwrites_its_oldest_frames_and_never_returns_a_partly_overwritten_one() {
         let cache = FrameCache::default();
         // Not a divisor of the ring's size, so that frames lie at all offsets.
         let (len, count) = (1_023, 3 * RING_BYTES as u64 / 1_023);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_colliding_position_replaces_the_earlier_one_and_large_frames_are_skipped() {
+    fn a_frame_replaces_an_earlier_one_in_the_same_slot_and_large_frames_are_not_cached() {
         let cache = FrameCache::default();
         let other = 1 + CACHED_FRAMES_MAX as u64;
         insert(&cache, [1, other].into_iter(), 300);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_end_reason_wins_and_a_requested_move_explains_only_a_plain_close() {
+    fn a_stream_keeps_its_first_end_reason_and_a_normal_close_after_a_move_request_counts_as_moved() {
         use EndReason::{Closed, Expired, Moved, Stalled, Stopping};
         let ends = |mut end_state: EndState, reasons: [EndReason; 2]| reasons.map(|reason| end_state.end(reason));
         let moving = EndState::Moving { deadline: None };

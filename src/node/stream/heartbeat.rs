@@ -33,7 +33,7 @@ fn since_last_tick(uptime: Duration, interval: Duration) -> Duration {
 }
 
 #[test]
-fn a_heartbeat_is_early_by_less_than_a_tick() {
+fn heartbeats_are_aligned_to_a_shared_timer_and_come_less_than_one_tick_early() {
     let ms = Duration::from_millis;
     for (uptime, interval, early) in [(15_200, 15_000, 0), (15_299, 15_000, 99), (15_299, 1_000, 9), (15_299, 0, 0)] {
         assert_eq!(since_last_tick(ms(uptime), ms(interval)), ms(early));

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_user_gets_a_quarter_of_the_budget() {
+    async fn one_user_can_reserve_at_most_a_quarter_of_the_replay_memory() {
         let budget = ReplayMemoryBudget::default();
         let shares = [1, 1, 2, 3, 4, 5].map(|user| whole_reservation(&budget, user));
         assert_eq!(shares.each_ref().map(Option::is_some), [true, false, true, true, true, false]);

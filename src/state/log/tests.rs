@@ -104,7 +104,7 @@ fn setting_a_default_value_does_not_raise_the_format_version() {
 }
 
 #[test]
-fn outcomes_reach_another_node_in_the_released_protocol() {
+fn command_outcomes_keep_their_released_wire_encoding() {
     let existing = TopicSettings { retention: RETENTION, expiry: Expiry::AfterSeconds(5), ..TopicSettings::default() };
     let refused = Err(Refusal::Item(Some((0, ItemRefusal::TopicEnded))));
     let mut serializer = postcard::Serializer { output: postcard::ser_flavors::StdVec::new() };

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duplicate_name_is_detected_wherever_its_hash_falls() {
+    fn a_duplicate_name_is_detected_at_any_position() {
         let numbers = Vec::from_iter(0..100);
         assert!(are_unique(&numbers));
         for repeated in &numbers {

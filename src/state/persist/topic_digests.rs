@@ -115,7 +115,7 @@ mod tests {
     use crate::state::topics::tombstones::DeletedTopicPositions;
 
     #[test]
-    fn preserved_digests_are_dropped_after_many_topic_changes() {
+    fn digests_kept_for_verification_are_dropped_after_many_topic_changes() {
         let (mut topics, entry) = (TopicMap::new(TopicId::new(1)), LogIndex::new(7));
         let id = topics
             .create(TopicName::hub(), TopicSettings::default(), Timestamp::default(), DeletedTopicPositions::default())

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lookup_by_time_is_never_too_late_and_at_most_a_quarter_of_the_later_messages_too_early() {
+    fn a_lookup_by_time_never_skips_a_message_and_returns_at_most_a_quarter_more_than_needed() {
         let mut rng = fastrand::Rng::with_seed(1);
         let mut in_order = Vec::new();
         let mut newest = 0;

@@ -53,7 +53,7 @@ fn topics(count: u64) -> Rows {
 }
 
 #[test]
-fn a_check_and_a_restore_agree_on_every_flipped_bit() {
+fn verifying_and_restoring_a_store_give_the_same_result_for_every_flipped_bit() {
     let rows = rows();
     for (key, value) in &rows {
         for bit in 0..value.len() * 8 {
@@ -69,7 +69,7 @@ fn a_check_and_a_restore_agree_on_every_flipped_bit() {
 }
 
 #[test]
-fn a_check_finds_a_name_that_is_used_twice() {
+fn verifying_a_store_finds_a_topic_name_that_is_used_twice() {
     let mut rows = topics(3);
     rows.values_mut().find(|value| value.starts_with(b"\x02t2")).expect("the topic's row")[2] = b'0';
     assert!(matches!(check(&rows), Err(RestoreError::Contradiction(Inconsistency::Topic(id))) if id.get() == 3));
@@ -86,7 +86,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_check_and_a_restore_agree_on_missing_and_changed_rows(
+    fn verifying_and_restoring_a_store_give_the_same_result_for_missing_and_changed_rows(
         entries in prop::collection::vec((entry(), any::<bool>()), 0..40),
         bit: Index,
     ) {

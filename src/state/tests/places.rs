@@ -44,7 +44,7 @@ fn the_only_member_of_a_topic_takes_at_most_300_bytes() {
 }
 
 #[test]
-fn a_member_who_moves_is_reported_again_only_if_their_nodes_have_different_data() {
+fn a_member_who_leaves_one_of_two_nodes_is_announced_again_only_if_their_data_differs_between_them() {
     let data = MemberData::new(JsonText::parse("1").expect("JSON")).ok();
     let [ada, bob] = ["ada", "bob"].map(|id| entry(name("room"), id));
     let other_bob = PresenceEntry { data, ..bob.clone() };

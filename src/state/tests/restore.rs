@@ -59,7 +59,7 @@ fn restoring_from_no_rows_gives_an_empty_machine() {
 }
 
 #[test]
-fn rows_of_consensus_are_ignored() {
+fn rows_that_belong_to_the_consensus_layer_are_ignored() {
     let mut rows = rows();
     rows.insert(vec![RESERVED_CONSENSUS, 7], vec![1, 2, 3]);
     assert_eq!(restore(rows).expect("the others are fine").topic_count(), 2);

@@ -231,7 +231,7 @@ fn forget_deletions(machine: &mut Machine, millis: u64) {
 }
 
 #[test]
-fn a_start_by_time_has_a_gap_for_the_deleted_messages_since_then_and_no_others() {
+fn a_stream_that_starts_at_a_time_gets_a_gap_only_for_deleted_messages_from_after_that_time() {
     let mut machine = Machine::new();
     apply(&mut machine, 10, [Command::Upgrade(FormatVersion::V9), publish("a:old", None)]);
     apply(&mut machine, 15, [publish("witness", None)]);
@@ -292,7 +292,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
 }
 
 #[test]
-fn summaries_of_dropped_tombstones_are_few_and_hide_no_loss() {
+fn summaries_of_forgotten_topic_deletions_are_bounded_in_number_and_never_hide_a_loss() {
     let (mut dropped, mut all, mut rng) = (DroppedTombstones::default(), Vec::new(), fastrand::Rng::with_seed(1));
     let long = "x".repeat(249);
     for _ in 0..8 {
@@ -428,7 +428,7 @@ fn from_format_10_on_most_expiry_is_done_by_ticks_instead_of_publishes() {
 }
 
 #[test]
-fn expiry_stays_paced_while_the_topics_become_fewer() {
+fn one_tick_expires_a_limited_number_of_topics_unless_few_are_left() {
     let expired_by_a_tick = |topics| {
         let mut machine = Machine::new();
         publish_to_users(&mut machine, 0..topics);

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_survives_growth_and_the_table_shrinks_with_the_number_of_topics() {
+    fn a_cached_topic_id_survives_table_growth_and_the_table_shrinks_with_the_number_of_topics() {
         let (mut hints, name) = (IdHints::default(), TopicName::hub());
         let [id, highest] = [(5 << 32) - 3, (5 << 32) + 9].map(TopicId::new);
         hints.resize_for_topics(1);

@@ -195,7 +195,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn items_keep_their_numbers(pops in prop::collection::vec(prop::bool::weighted(0.4), 0..200), from in 0..130_u64, to in 0..130_u64) {
+        fn queue_items_keep_their_index_when_older_items_are_removed(pops in prop::collection::vec(prop::bool::weighted(0.4), 0..200), from in 0..130_u64, to in 0..130_u64) {
             let mut queue = Queue::<_, 5>::starting_at(3);
             for pop in pops {
                 if pop {

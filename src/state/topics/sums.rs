@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn blocks_give_the_same_sums_as_single_messages_in_fewer_steps(
+        fn block_sums_give_the_same_result_as_adding_each_message_in_fewer_steps(
             sizes in prop::collection::vec((0..9_u32, prop::bool::weighted(0.3)), 0..200),
             wanted in 0..600_u64,
         ) {

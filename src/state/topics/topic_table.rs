@@ -209,7 +209,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn topics_are_due_by_time_and_then_by_id(
+        fn expiry_checks_are_ordered_by_time_and_then_by_topic_id(
             steps in prop::collection::vec((0..4, 0..20_u64, prop::option::of(prop_oneof![0..9_u64, Just(u64::MAX)])), 0..100),
         ) {
             let (mut table, mut model) = (TopicTable::default(), BTreeMap::new());

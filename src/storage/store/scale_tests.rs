@@ -42,7 +42,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
     #[test]
-    fn frozen_rows_stay_whatever_happens_to_the_store(steps in prop::collection::vec(step(), 6..14)) {
+    fn a_frozen_view_keeps_its_rows_whatever_happens_to_the_store(steps in prop::collection::vec(step(), 6..14)) {
         let dir = tmpfs_dir();
         let (mut store, file) = (Store::open(&dir.path().join("state"))?, dir.path().join("export"));
         store.commit((0..300).map(|number| put_metadata(number, 1_000)))?;
@@ -67,7 +67,7 @@ proptest! {
 }
 
 #[test]
-fn freezing_copies_no_row() {
+fn freezing_a_view_of_the_store_copies_no_rows() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
     let all = (0..2_000).map(|number| put_metadata(number, 80));

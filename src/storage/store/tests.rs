@@ -181,7 +181,7 @@ fn the_less_space_is_left_the_fewer_dead_bytes_are_tolerated() {
 }
 
 #[test]
-fn a_sweep_rewrites_only_segments_that_have_had_dead_rows_for_long() {
+fn a_sweep_rewrites_only_segments_whose_deleted_rows_are_old_enough() {
     let dir = tmpfs_dir();
     let store = Store::open(dir.path()).expect("opens");
     for topic in [0, 2, 4] {
@@ -270,7 +270,7 @@ fn a_store_without_both_files_of_metadata_rows_is_refused_until_one_is_back() {
 }
 
 #[test]
-fn replaced_and_deleted_rows_do_not_come_back_with_their_files() {
+fn replaced_and_deleted_rows_stay_gone_if_their_old_segment_files_reappear() {
     let dir = tmpfs_dir();
     let (store, pair) = numbered_store(dir.path());
     let old = fs::read(&pair[0]).expect("reads");

@@ -47,7 +47,7 @@ fn fault(
 }
 
 #[test]
-fn a_chain_needs_valid_authorities_up_to_the_file() {
+fn a_certificate_chain_needs_valid_issuers_up_to_a_root_in_the_ca_file() {
     let chain = Some(CertificateFault::Chain);
     let validity = Some(CertificateFault::Validity);
     let no_signing: Change = |params| params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -92,7 +92,7 @@ async fn bytes_of_any_size_pass_in_both_directions_and_leave_no_buffer() {
 }
 
 #[tokio::test]
-async fn a_client_may_change_the_keys() {
+async fn a_client_may_update_the_session_keys() {
     let (mut server, mut client) = Pair::new(&TLS13).connect().await;
     for _ in 0..3 {
         client.get_mut().1.refresh_traffic_keys().expect("TLS 1.3");
@@ -101,7 +101,7 @@ async fn a_client_may_change_the_keys() {
 }
 
 #[tokio::test]
-async fn each_side_closes_on_its_own_and_a_cut_is_an_error() {
+async fn each_direction_closes_separately_and_a_close_without_close_notify_is_an_error() {
     let pair = Pair::new(&TLS13);
     let (mut server, mut client) = pair.connect().await;
     let mut text = String::new();

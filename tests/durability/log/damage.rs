@@ -115,7 +115,7 @@ impl RecordedLog {
 }
 
 #[test]
-fn a_truncated_newest_segment_has_what_was_acknowledged_at_that_length() {
+fn a_log_whose_newest_segment_is_truncated_keeps_the_entries_acknowledged_before_the_cut() {
     for seed in 0..4 {
         let recorded = RecordedLog::new(seed);
         let path = newest(recorded.dir.path());
@@ -163,7 +163,7 @@ fn a_flipped_bit_is_detected_unless_it_is_in_the_last_write() {
 }
 
 #[test]
-fn with_a_current_marker_all_damage_is_detected() {
+fn all_damage_is_detected_if_the_synced_offset_is_up_to_date() {
     for seed in 0..2 {
         let recorded = RecordedLog::new(seed).with_current_marker();
         let path = newest(recorded.dir.path());

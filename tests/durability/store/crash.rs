@@ -147,7 +147,7 @@ fn a_power_cut_during_a_commit_leaves_that_commit_or_the_previous_one() {
 /// doesn't reach back to it.
 #[test]
 #[ignore = "slow"]
-fn a_damaged_file_has_a_complete_generation_or_is_reported_as_damaged() {
+fn a_damaged_store_opens_at_a_complete_commit_or_is_reported_as_damaged() {
     let mut found = Outcomes::default();
     let mut rng = Rng::with_seed(11);
     let dir = directory_in_memory();

@@ -47,7 +47,7 @@ fn an_import_replaces_all_rows_with_the_exported_ones() {
 }
 
 #[test]
-fn equal_rows_make_equal_files() {
+fn stores_with_equal_rows_export_identical_files() {
     let dir = directory_in_memory();
     let first = exported(&dir, 12);
     let imported = Store::open(&dir.path().join("other")).expect("opens").import(&first.file).expect("imports");

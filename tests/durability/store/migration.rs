@@ -149,7 +149,7 @@ fn a_conversion_is_refused_beforehand_if_the_disk_is_too_small() {
 }
 
 #[test]
-fn a_conversion_that_an_earlier_release_has_begun_is_left_to_it() {
+fn a_store_that_an_earlier_release_has_partly_converted_is_refused() {
     let dir = crate::directory_in_memory();
     drop(Store::open(dir.path()).expect("opens"));
     fs::write(dir.path().join("state-1/incomplete"), "").expect("writes");

@@ -62,7 +62,7 @@ async fn a_backup_of_another_cluster_is_kept_even_if_the_new_cluster_has_more_da
 }
 
 #[tokio::test]
-async fn a_backup_of_a_later_state_is_kept_unless_a_stale_one_is_forced() {
+async fn a_backup_of_a_newer_state_is_overwritten_only_with_force_stale() {
     let mut cluster = node_with_orders().await;
     let volume = cluster.path("volume");
     snapshot(&cluster.nodes[0], &volume).await;

@@ -129,7 +129,7 @@ async fn each_kind_of_backup_restores_a_cluster_in_a_new_epoch() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_rolled_back_without_a_recovery_names_the_command() {
+async fn a_node_that_was_rolled_back_to_an_old_copy_suggests_the_recover_command() {
     let (mut cluster, _) = with_orders(1).await;
     let copy = cluster.path("copy");
     let node = &mut cluster.nodes[0];
@@ -225,7 +225,7 @@ async fn damage_after_the_checkpoint_needs_a_recovery_whose_files_stay_until_the
 }
 
 #[tokio::test]
-async fn a_lost_store_leaves_the_messages_of_the_log() {
+async fn recovering_from_a_lost_store_keeps_the_messages_that_are_in_the_log() {
     let (mut cluster, _) = filled(1).await;
     let node = &mut cluster.nodes[0];
     cluster.client.publish(node.url(), "news", json!("the last one")).await;

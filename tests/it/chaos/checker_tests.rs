@@ -212,7 +212,7 @@ fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
 }
 
 #[test]
-fn an_isolated_node_that_acknowledges_is_found() {
+fn an_acknowledgement_from_an_isolated_node_is_detected() {
     let isolate = |node: &'static str, begun, ended| {
         move |history: &mut History| {
             history.partition_windows.push(FaultWindow { node: node.to_owned(), begun, ended });
@@ -237,7 +237,7 @@ fn a_message_missing_from_a_stream_is_a_silent_gap() {
 }
 
 #[test]
-fn a_subscriber_need_not_wait_for_an_unknown_outcome_after_the_last_acknowledgement() {
+fn a_subscriber_may_miss_a_final_message_whose_publish_had_an_unknown_outcome() {
     let unknown_and_unseen = |index: usize| {
         move |history: &mut History| {
             history.attempts[index].outcome = Outcome::Unknown;
@@ -253,7 +253,7 @@ fn gap(topics: &[&str]) -> Seen {
 }
 
 #[test]
-fn a_hole_needs_a_gap_that_names_its_topic_before_any_later_message() {
+fn missing_messages_need_a_gap_event_for_their_topic_before_any_later_message() {
     // This closure replaces the messages 5 and 6 with a gap.
     let announce = |topics: &'static [&str]| {
         move |history: &mut History| {
@@ -278,7 +278,7 @@ fn a_hole_needs_a_gap_that_names_its_topic_before_any_later_message() {
 }
 
 #[test]
-fn a_second_hole_needs_a_second_gap() {
+fn a_second_run_of_missing_messages_needs_a_second_gap_event() {
     let two_holes = |history: &mut History| {
         history.bounded.insert("a".to_owned());
         seen(history).remove(7);

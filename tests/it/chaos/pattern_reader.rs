@@ -169,7 +169,7 @@ fn is_kept(topic: &str) -> bool {
 }
 
 #[test]
-fn a_reader_needs_each_message_once_or_a_gap_that_covers_it() {
+fn a_reader_must_get_each_message_once_or_a_gap_event_that_covers_it() {
     let published = [(1, "many:1:last"), (2, "many:1:last"), (3, "many:1:last"), (4, "many:2:kept"), (5, ROUNDS)];
     let published = published.map(|(position, topic)| (position, topic.to_owned()));
     // A digit is a message. `n` is a gap that names the first topic, `k` the second, and `u` none.

@@ -148,7 +148,7 @@ pub(super) async fn findings(client: &mut WorkloadClient, node: &str) -> Option<
 }
 
 #[test]
-fn a_stall_is_explained_only_by_its_own_finding_while_no_node_reports_healthy() {
+fn a_stall_counts_as_reported_only_if_a_matching_finding_exists_and_no_node_reports_healthy() {
     let results = |nodes: &[&[&str]]| {
         let sample = nodes.iter().map(|codes| codes.iter().map(|&code| code.to_owned()).collect()).collect();
         let progress = ProgressTracker::default();

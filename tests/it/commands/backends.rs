@@ -102,7 +102,7 @@ async fn batches_for_many_topics_are_published_while_the_pipe_is_open() {
 }
 
 #[tokio::test]
-async fn a_server_without_the_route_for_many_topics_is_called_too_old() {
+async fn a_server_without_the_multi_topic_route_is_reported_as_too_old() {
     let cluster = Cluster::of(1).await;
     let problem = cluster.client.get(cluster.url(0), "/no-such-route").await.expect(404).text;
     let old = unrelated_server(format!("HTTP/1.1 404 Not Found\r\ncontent-length: {}\r\n\r\n{problem}", problem.len()));

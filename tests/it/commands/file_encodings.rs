@@ -51,7 +51,7 @@ async fn values(cluster: &Cluster, topic: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn pub_reads_files_as_they_are_saved() {
+async fn pub_reads_files_in_the_encodings_that_editors_save() {
     let (cluster, folder) = (Cluster::with(1, &["--auto-create"]).await, Folder::new());
     let cases: [(_, &[_], _, &[_]); 7] = [
         ("json", &[], with_bom("{\"a\": 1}"), &[json!({"a": 1})]),
@@ -85,7 +85,7 @@ async fn pub_reads_files_as_they_are_saved() {
 }
 
 #[tokio::test]
-async fn pub_asks_whether_a_value_is_the_name_of_a_file() {
+async fn pub_suggests_the_file_option_if_a_value_is_the_name_of_a_file() {
     let folder = Folder::new();
     let file = folder.write("orders.json", "[1]");
     let (code, _, error) = run(&["pub", "orders", &file], &[]).await;

@@ -143,7 +143,7 @@ async fn pub_sends_smaller_batches_to_a_proxy_that_limits_bodies() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn sub_names_a_proxy_that_buffers() {
+async fn sub_detects_a_proxy_that_buffers_and_says_so() {
     let cluster = Cluster::of(1).await;
     let (_, address) = Proxy::start(&cluster, true).await;
     let output = run_command(repl(&address, &["sub", "a"])).await;
@@ -200,7 +200,7 @@ async fn sub_gets_what_is_published_before_its_stream_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tail_that_is_read_once_keeps_its_length_when_its_stream_is_interrupted() {
+async fn sub_with_tail_prints_exactly_the_last_messages_even_if_its_stream_is_interrupted() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     for topic in ["a", "b"] {
         cluster.client.publish_all(cluster.url(0), topic, 1..=4).await;

@@ -43,7 +43,7 @@ async fn top_switches_to_another_node_when_its_own_dies() {
 }
 
 #[tokio::test]
-async fn top_prints_once_into_a_pipe() {
+async fn top_prints_a_single_report_if_its_output_is_a_pipe() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     let node = cluster.add(&["--auto-create", "--token-secret-file", &secret]).await;

@@ -368,7 +368,7 @@ async fn an_update_that_no_hub_selector_matches_is_reported_as_unmatched() {
 }
 
 #[tokio::test]
-async fn without_a_history_open_streams_still_tell_what_they_have_sent() {
+async fn with_user_history_disabled_open_streams_still_report_what_they_have_sent() {
     let site = Site::start(1, &["--user-history-bytes=0", "--checkpoint-interval=100ms"]).await;
     // Enough for a write group.
     let mut streams = Vec::new();

@@ -141,7 +141,7 @@ async fn an_upgrade_holds_back_only_what_the_older_release_cannot_read() {
 }
 
 #[tokio::test]
-async fn a_streamed_answer_raises_the_data_format_only_when_idempotency_keys_run_short() {
+async fn a_streamed_llm_response_raises_the_data_format_only_near_the_idempotency_key_limit() {
     let cluster = Cluster::with(1, &[COMPATIBLE, "--auto-create", "--key-max-total", "4"]).await;
     for (piece, version) in [(1, 6), (2, 6), (3, 6), (4, 11)] {
         write_piece(&cluster, piece).await;

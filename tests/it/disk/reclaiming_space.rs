@@ -39,7 +39,7 @@ async fn publish_up_to_the_watermark(cluster: &Cluster, disk: &Ext4, mut is_take
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite_a_stalled_backup() {
+async fn deleting_data_on_a_nearly_full_disk_makes_room_for_half_as_much_despite_a_stalled_backup() {
     let disk = Ext4::new(DISK_BYTES);
     let cluster = Cluster::build(1, &KEEP_ALL, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
@@ -141,19 +141,19 @@ async fn check_way_out(method: Method, body: Value) {
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn deleting_small_topics_at_the_watermark_frees_half_of_their_space() {
+async fn deleting_small_topics_on_a_nearly_full_disk_frees_half_of_their_space() {
     check_way_out(Method::DELETE, Value::Null).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn letting_small_topics_expire_at_the_watermark_frees_half_of_their_space() {
+async fn letting_small_topics_expire_on_a_nearly_full_disk_frees_half_of_their_space() {
     check_way_out(Method::PATCH, json!({ "expireAfterSeconds": 1 })).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn a_change_of_many_topics_on_a_full_disk_is_applied_only_if_it_is_not_refused() {
+async fn a_bulk_change_of_topics_on_a_full_disk_takes_effect_only_if_its_response_allows_that() {
     let disk = Ext4::new(DISK_BYTES);
     let cluster = Cluster::build(1, &MANY_TOPICS, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
@@ -319,7 +319,7 @@ async fn a_start_on_a_full_disk_waits_for_space() {
 }
 
 #[tokio::test]
-async fn a_node_without_descriptors_waits_for_some_and_says_so() {
+async fn a_node_that_is_out_of_file_descriptors_waits_for_some_and_says_so() {
     let arguments = [&KEEP_ALL[..], &STABLE_LEADER, &["--checkpoint-bytes", "16KiB"]].concat();
     let cluster = Cluster::with(3, &arguments).await;
     let (client, url) = (&cluster.client, cluster.url(0));

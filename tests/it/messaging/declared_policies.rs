@@ -43,7 +43,7 @@ async fn restart_with(cluster: &mut Cluster, node: usize, policies: &str) {
 }
 
 #[tokio::test]
-async fn a_new_node_has_its_policies_when_it_is_ready_and_only_its_settings_change_them() {
+async fn a_new_node_has_its_configured_policies_once_ready_and_the_api_cannot_change_them() {
     let mut cluster = Cluster::without_nodes(&[]);
     let file = cluster.path("repl.toml");
     fs::write(&file, FILE).expect("written");
@@ -85,7 +85,7 @@ async fn a_publish_during_the_start_waits_for_the_policies() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_rollout_sets_policies_once_all_nodes_that_are_up_agree_and_never_sets_them_back() {
+async fn a_rollout_applies_new_policies_once_all_running_nodes_agree_and_never_reverts_them() {
     let old = "{a = {max-messages = 1}}";
     let mut cluster = Cluster::without_nodes(&["--drain-window", "100ms"]);
     for node in 0..3 {
@@ -126,7 +126,7 @@ async fn a_policy_that_the_cluster_refuses_is_reported_and_set_once_there_is_roo
 }
 
 #[test]
-fn the_check_names_the_line_and_the_cause_of_a_mistake() {
+fn config_check_names_the_line_and_the_cause_of_an_invalid_policy() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let too_many: String = (0..257).map(|number| format!("[policies.t{number:03}]\n")).collect();
     for (text, line, cause) in [

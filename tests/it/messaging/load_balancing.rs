@@ -74,7 +74,7 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
 }
 
 #[tokio::test]
-async fn a_rebalancing_moves_no_subscriber_that_the_hub_lists() {
+async fn rebalancing_does_not_move_subscribers_that_the_mercure_subscription_api_lists() {
     let keys = hub::KeyFile::new();
     let cluster = Cluster::with(2, &keys.arguments(&[&["--mercure-subscriptions"][..], &STABLE_LEADER].concat())).await;
     let (client, url) = (&cluster.client, cluster.url(0));

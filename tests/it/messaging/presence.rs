@@ -243,7 +243,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn more_members_than_fit_one_entry_leave_with_their_node_unless_they_are_back() {
+async fn memberships_that_exceed_one_log_entry_all_end_with_their_node_unless_the_user_reconnects() {
     let settings = [SHORT_GRACE, STABLE_LEADER, ["--presence", "room:*"]].concat();
     let mut cluster = Cluster::with(3, &[&settings[..], &["--auto-create"]].concat()).await;
     let (client, urls, victim) = (cluster.client.clone(), cluster.urls(), cluster.follower().await);

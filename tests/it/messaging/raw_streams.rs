@@ -99,7 +99,7 @@ async fn a_cut_raw_stream_ends_with_an_error() {
 }
 
 #[tokio::test]
-async fn a_raw_stream_reports_an_expired_token_and_is_refused_where_others_retry() {
+async fn a_raw_stream_reports_an_expired_token_and_gets_503_at_the_stream_limit() {
     let mut cluster = Cluster::without_nodes(&["--auto-create", "--max-streams-per-subject", "1"]);
     let secret = cluster.write_token_secret();
     cluster.add(&["--token-secret-file", &secret]).await;
@@ -163,7 +163,7 @@ async fn a_retry_after_a_deletion_is_refused() {
 }
 
 #[tokio::test]
-async fn a_writer_seq_rejects_a_second_writer_at_any_node_except_in_an_inbox() {
+async fn a_writer_sequence_number_rejects_a_second_writer_on_any_node_except_in_an_inbox() {
     let mut cluster = Cluster::with(3, &["--auto-create", "--key-max-count", "1", "--inboxes"]).await;
     let pieces = |text| [1, 2].map(|number| json!({ "value": text, "key": format!("piece-{number}") }));
     for topic in ["answer", "inbox:ada"] {

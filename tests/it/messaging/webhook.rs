@@ -94,7 +94,7 @@ async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() 
 }
 
 #[tokio::test]
-async fn after_a_failure_a_displaced_message_is_posted_again_but_none_that_has_expired_or_was_purged() {
+async fn a_retry_after_a_failure_includes_messages_evicted_by_count_but_not_expired_or_purged_ones() {
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;
     let (client, url) = (&cluster.client, cluster.url(0));
@@ -158,7 +158,7 @@ async fn a_batch_that_fails_is_halved_and_grows_again_and_retry_after_is_honoure
 }
 
 #[tokio::test]
-async fn the_size_of_a_body_holds_after_escaping() {
+async fn the_size_limit_of_a_request_body_applies_after_escaping() {
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;
     let value = json!("\u{85}".repeat(32_000));
@@ -255,7 +255,7 @@ async fn a_node_without_the_webhook_is_reported() {
 }
 
 #[tokio::test]
-async fn a_node_does_not_start_with_half_a_webhook() {
+async fn a_node_does_not_start_with_incomplete_webhook_settings() {
     let receiver = Receiver::start().await;
     fs::write(&receiver.secret_file, "hunter2").expect("written");
     let (url, pattern) = (["--webhook-url", &receiver.url], ["--webhook-match", "a"]);

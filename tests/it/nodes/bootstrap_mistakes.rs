@@ -219,7 +219,7 @@ fn text(path: &Path) -> String {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_seed_in_another_cluster_stops_writes_unless_the_cluster_once_had_other_members() {
+async fn a_join_address_in_another_cluster_stops_writes_unless_this_cluster_once_had_other_members() {
     let seed = ReservedAddress::new();
     let mut cluster = Cluster::with(2, &["--auto-create"]).await;
     cluster.nodes[0].admin(&["remove", &cluster.id(1).to_string()]).await;

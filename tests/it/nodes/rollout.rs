@@ -102,7 +102,7 @@ async fn an_empty_node_that_can_not_join_is_reported_as_such() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_blocks_no_format_that_it_can_read() {
+async fn a_node_that_is_down_does_not_block_an_upgrade_to_a_data_format_that_it_can_read() {
     let mut cluster = Cluster::of(3).await;
     let (client, known) = (cluster.client.clone(), format!("node {} ", cluster.id(2)));
     let is_saved = || std::fs::read_to_string(cluster.nodes[0].data_dir().join("formats")).ok();

@@ -66,7 +66,7 @@ async fn empty_nodes_wait_for_a_restored_node_that_is_starting() {
 }
 
 #[tokio::test]
-async fn former_members_of_a_recovered_cluster_cannot_vouch_for_each_other_or_themselves() {
+async fn former_members_of_a_recovered_cluster_refuse_to_start_even_if_they_reach_each_other() {
     let mut cluster = Cluster::of(3).await;
     let mut seeds: Vec<String> = cluster.nodes.iter().map(|node| node.startup_info().peer.clone()).collect();
     cluster.nodes.iter_mut().for_each(Node::kill);

@@ -146,7 +146,7 @@ async fn a_second_cluster_is_refused_until_it_is_given_the_table() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn after_a_restored_snapshot_the_statement_that_recover_prints_hands_the_table_over() {
+async fn after_a_restore_the_sql_that_recover_prints_gives_the_outbox_table_to_the_new_cluster() {
     let database = Database::new().await;
     let mut cluster = database.cluster(1, &["--auto-create"]).await;
     let copy = cluster.path("copy");

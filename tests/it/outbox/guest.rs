@@ -58,7 +58,7 @@ async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, counter: Arc<Atom
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]
-async fn the_broker_yields_in_a_lock_conflict_and_reports_one_that_lasts() {
+async fn the_broker_backs_off_from_a_table_lock_and_reports_one_that_persists() {
     let database = Database::pooled().await;
     let cluster = database.cluster(1, &["--auto-create"]).await;
     database.insert([1]).await;

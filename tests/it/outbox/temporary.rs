@@ -66,7 +66,7 @@ async fn the_newest_running_temporary_cluster_owns_the_outbox_table() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn repl_dev_leaves_the_table_of_a_lasting_cluster_alone_and_says_why() {
+async fn repl_dev_does_not_take_over_the_outbox_table_of_a_permanent_cluster_and_says_why() {
     let database = Database::new().await;
     let mut lasting = database.cluster(1, &["--auto-create"]).await;
     lasting.nodes[0].wait_for_log("reading the outbox").await;

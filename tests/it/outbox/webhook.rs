@@ -43,7 +43,7 @@ async fn assert_receives_all(receiver: &Receiver, last: u64) {
 /// Written for 0.2.0 (a622645).
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_topic_that_keeps_only_its_latest_value_does_not_delay_subscribers_as_in_0_2_0() {
+async fn a_slow_webhook_does_not_delay_subscribers_of_a_topic_that_keeps_only_its_latest_value() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let cluster = database.cluster(1, &[&receiver.arguments()[..], &["--auto-create"]].concat()).await;
@@ -93,7 +93,7 @@ async fn rows_of_topics_with_small_retention_do_not_wait_for_the_receiver_and_al
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_receiver_that_is_down_misses_what_is_evicted_but_nothing_that_comes_once_it_is_back() {
+async fn a_receiver_that_is_down_misses_evicted_rows_but_none_that_arrive_after_it_recovers() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     receiver.answer_with(|_| 502);

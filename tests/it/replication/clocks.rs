@@ -54,7 +54,7 @@ async fn a_clock_that_is_wrong_for_a_while_is_reported_and_does_not_affect_times
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn a_leader_whose_clock_is_wrong_from_the_start_uses_those_of_the_others() {
+async fn a_leader_whose_clock_is_wrong_from_the_start_uses_the_time_of_the_other_nodes() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let clock = WallClock::new(&cluster.path(""));
     clock.set(YEAR_SECONDS);

@@ -145,7 +145,7 @@ async fn the_metrics_port_needs_no_token_and_serves_only_monitoring_routes() {
 }
 
 #[tokio::test]
-async fn a_service_is_bound_by_the_limits_of_the_cluster() {
+async fn a_backend_token_is_still_subject_to_the_cluster_wide_limits() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     let limits = ["--max-creation-rate=1", "--max-topics=3", "--key-max-total=4"];
@@ -184,7 +184,7 @@ async fn health_warns_before_the_topic_limit_is_reached() {
 }
 
 #[tokio::test]
-async fn text_of_users_does_not_control_a_terminal() {
+async fn text_from_users_cannot_inject_terminal_control_sequences() {
     let cluster = Cluster::of(1).await;
     let (url, topic) = (cluster.url(0), "a\u{202e}b");
     cluster.client.ensure_topic(url, topic).await;

@@ -21,7 +21,7 @@ fn rooms(count: usize) -> String {
 }
 
 #[tokio::test]
-async fn members_of_missing_topics_are_evicted_at_the_member_limit_of_the_leader() {
+async fn the_member_limit_of_the_leader_also_applies_to_topics_that_do_not_exist() {
     let mut cluster = Cluster::without_nodes(&[]);
     cluster.add(&["--presence", "room:*", "--max-members", "5", "--bootstrap"]).await;
     let first = cluster.nodes[0].startup_info().peer.clone();
@@ -61,7 +61,7 @@ async fn the_log_names_a_user_who_reads_too_many_topics() {
 }
 
 #[tokio::test]
-async fn the_subject_with_the_most_tickets_loses_one_but_revocations_are_never_evicted() {
+async fn at_the_limit_the_user_with_the_most_tickets_loses_one_but_revocations_are_never_evicted() {
     const SECRET: &str = "the-secret-of-tokens-that-only-tests-use";
     let mut cluster = Cluster::without_nodes(&[]);
     let file = cluster.path("secret").display().to_string();

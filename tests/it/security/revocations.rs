@@ -136,7 +136,7 @@ async fn tokens_from_just_before_a_revocation_are_refused_and_those_from_just_af
 }
 
 #[tokio::test]
-async fn a_token_that_is_signed_after_a_refusal_is_valid() {
+async fn a_token_that_is_signed_right_after_a_revocation_has_taken_effect_is_valid() {
     let cluster = cluster(1).await;
     let before = ada(SECRETS[0]);
     let renewed = ["/sse", PATH].map(async |path| {

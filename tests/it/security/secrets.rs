@@ -86,7 +86,7 @@ fn stray_text_pasted_with_a_secret_is_stripped_or_reported_in_every_variable() {
 }
 
 #[test]
-fn a_public_text_is_rejected_as_a_secret_in_any_variable_or_file() {
+fn a_public_key_or_other_non_secret_text_is_rejected_as_a_secret_in_any_variable_or_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (text, kind) in [
         ("MCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaHunter2=", "a public key"),
@@ -214,7 +214,7 @@ async fn a_cluster_runs_with_all_its_secrets_and_certificates_in_variables() {
 }
 
 #[tokio::test]
-async fn no_log_finding_or_metric_has_the_query_of_a_url_that_fails() {
+async fn the_query_string_of_a_failing_url_appears_in_no_log_finding_or_metric() {
     // Another node responds with 404.
     let mut cluster = Cluster::of(1).await;
     let url = format!("{}/keys?apikey=Hunter2", cluster.url(0));
@@ -235,7 +235,7 @@ async fn no_log_finding_or_metric_has_the_query_of_a_url_that_fails() {
 }
 
 #[test]
-fn no_command_echoes_the_password_or_the_query_of_a_server() {
+fn no_command_echoes_the_password_or_the_query_string_of_a_server_url() {
     let home = tempfile::tempdir().expect("a directory");
     for server in ["http://ada:Hunter2@127.0.0.1", "ada:Hunter2@127.0.0.1", "http://127.0.0.1/?key=Hunter2"] {
         for command in [&["topic", "list"][..], &["context", "add", "ours"]] {

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_met_at_its_bound_and_undecided_without_a_measurement() {
+    fn a_target_is_met_by_a_figure_equal_to_its_limit_and_undecided_without_a_measurement() {
         let met = |measured, bound| Target::new("", measured, bound, "").met;
         assert_eq!(met(Some(2.0), AtLeast(2.0)), Some(true));
         assert_eq!(met(Some(1.9), AtLeast(2.0)), Some(false));

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_wait_in_order_for_the_stricter_limit() {
+    fn volume_requests_complete_in_order_and_are_delayed_by_the_iops_or_the_bandwidth_limit() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let limits = Limits { iops: 100, bytes_per_second: 1_000, latency: Duration::from_millis(1) };

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_whole_answer_ends_its_topic_as_complete() {
+    fn only_a_complete_llm_response_closes_its_topic_without_an_error() {
         for (input, expected) in [
             (
                 "\u{feff}data: a\r\ndata: b\r\n\r\n: ping\n\nevent: stop\ndata: [DONE]\n\n",

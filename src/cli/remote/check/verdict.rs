@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_apply_also_to_a_node_that_reports_no_health() {
+    fn warning_thresholds_also_apply_to_a_node_that_sends_no_health_report() {
         let up = ("follower", "up", 0);
         check(Some(1), &[("leader", "up", 0), up, ("follower", "up", 9)], &[]);
         check(Some(1), &[("leader", "up", 0), up, ("learner", "draining", 0)], &[]);

@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_ends_when_the_coordinator_abandons_the_plan_and_holds_once_the_cluster_exists() {
+    fn a_node_is_released_from_an_abandoned_bootstrap_plan_but_not_once_the_cluster_exists() {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_lowest_address_makes_a_plan_and_it_cannot_commit_after_promising_another() {
+    fn only_the_node_with_the_lowest_address_proposes_a_plan_and_it_cannot_commit_after_accepting_another() {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);

@@ -191,7 +191,7 @@ fn an_append_that_needs_several_writes_has_one_fsync() {
 }
 
 #[test]
-fn a_committed_id_is_kept_without_an_fsync() {
+fn saving_the_commit_index_needs_no_fsync_and_survives_a_reopen() {
     static SYNCS: AtomicU64 = AtomicU64::new(0);
     let sync = |_: &File| {
         SYNCS.fetch_add(1, Ordering::SeqCst);
@@ -328,7 +328,7 @@ fn a_log_purged_beyond_its_end_continues_after_the_purge() {
 }
 
 #[test]
-fn a_truncation_is_recovered_after_its_segments_are_deleted() {
+fn a_truncated_log_reopens_correctly_after_the_truncated_segments_are_deleted() {
     let dir = hundred_entries();
     let log = reopen(&dir);
     wait_for_callback(|done| log.truncate_from(index(10), done)).expect("durable");
@@ -379,7 +379,7 @@ fn a_long_log_keeps_only_the_newest_segment_and_the_synced_offset_open() {
 }
 
 #[test]
-fn segments_that_are_closed_early_can_be_purged_by_age_and_count_by_their_size() {
+fn segments_that_are_rolled_early_can_be_purged_by_age_and_count_with_their_actual_size() {
     let (dir, log) = new_log(small());
     let roll = |log: &Log| {
         log.roll();

@@ -163,7 +163,7 @@ fn after_a_crash_preallocated_space_is_cut_off_with_a_torn_write_in_it() {
 }
 
 #[test]
-fn a_torn_record_is_damage_if_a_later_write_proves_that_it_was_on_disk() {
+fn a_torn_record_counts_as_corruption_if_a_later_write_proves_that_it_was_synced() {
     let (dir, tear) = log_with_unsynced_write();
     let log = Log::open(dir.path(), LogOptions::default()).expect("reopens");
     append(&log, 15..16, 256);
@@ -212,7 +212,7 @@ fn a_missing_newest_segment_is_detected() {
 }
 
 #[test]
-fn a_torn_record_is_damage_if_the_synced_offset_covers_it() {
+fn a_torn_record_counts_as_corruption_if_it_lies_before_the_synced_offset() {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
     drop(log);

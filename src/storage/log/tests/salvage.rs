@@ -56,7 +56,7 @@ fn damage_is_accepted_only_if_it_can_hide_neither_the_vote_nor_a_needed_entry() 
 }
 
 #[test]
-fn a_log_with_a_leftover_segment_is_rewritten_with_its_vote() {
+fn a_log_with_a_missing_segment_can_be_rewritten_and_keeps_its_vote() {
     let dir = written_log();
     fs::remove_file(&segments(&dir)[1]).expect("removed");
     assert!(Log::open(dir.path(), small()).is_err() && is_accepted(&dir));
@@ -71,7 +71,7 @@ fn a_log_with_a_leftover_segment_is_rewritten_with_its_vote() {
 }
 
 #[test]
-fn a_later_segment_of_another_log_replaces_no_entry_and_stops_a_start() {
+fn a_stray_segment_of_another_log_prevents_a_start_and_replaces_no_entry() {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..12, 8);
     drop(log);

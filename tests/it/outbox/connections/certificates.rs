@@ -19,7 +19,7 @@ const SCRIPT: &str = "set -e
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL and OpenSSL"]
-async fn certificates_that_psql_accepts_against_a_file_are_accepted() {
+async fn certificates_that_psql_accepts_with_a_root_certificate_file_are_accepted() {
     let mut database = Database::new().await;
     let dir = database.files.path().to_owned();
     let made = Command::new("sh").args(["-c", SCRIPT]).current_dir(&dir).output().expect("it runs");

@@ -30,7 +30,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn users_whose_checks_were_skipped_become_members() {
+async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
     const USERS: usize = 30;
     let site = Site::with_public_room().await;
     let held = site.hold_responses().await;
@@ -52,7 +52,7 @@ async fn users_whose_checks_were_skipped_become_members() {
 }
 
 #[tokio::test]
-async fn a_skipped_check_counts_as_overload_only_if_its_stream_is_refused() {
+async fn a_skipped_auth_check_counts_as_overload_only_if_its_stream_is_refused() {
     const SHEDDING_LOG: &str = "telling some to return later";
     let site = Site::with_public_room().await;
     let _held = site.hold_responses().await;

@@ -26,7 +26,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn only_a_poll_of_the_same_series_with_the_same_headers_and_topics_reuses_a_result() {
+async fn an_auth_result_is_reused_only_by_follow_up_polls_with_the_same_headers_and_topics() {
     let site = Site::without_caching().await;
     let poll = format!("/sse?topic=public&{CONTINUED}");
     for cookie in ["session=nobody", "session=ada"] {
@@ -47,7 +47,7 @@ async fn only_a_poll_of_the_same_series_with_the_same_headers_and_topics_reuses_
 }
 
 #[tokio::test]
-async fn a_revocation_or_a_known_sign_out_ends_the_reuse() {
+async fn polls_stop_reusing_an_auth_result_after_a_revocation_or_a_sign_out() {
     let site = Site::without_caching().await;
     let poll = format!("/sse?topic=user:ada&{CONTINUED}");
 

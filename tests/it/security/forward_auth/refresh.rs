@@ -107,7 +107,7 @@ async fn rejected_requests_cause_at_most_one_call_a_second() {
 }
 
 #[tokio::test]
-async fn the_cached_response_stands_while_the_application_fails_and_ends_with_a_sign_out() {
+async fn a_cached_auth_response_is_used_while_the_application_fails_but_not_after_a_sign_out() {
     let site = Site::with_cached_session().await;
     for failure in [500, 408] {
         site.force_response(Some((failure, "")));

@@ -65,7 +65,7 @@ async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_to
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn nobody_leaves_while_sessions_queue_for_the_application_at_another_node() {
+async fn no_user_loses_presence_while_auth_calls_are_queued_at_another_node() {
     let mut site = Site::with(&["--presence", "user:*", "--presence-grace", "3s"]).await;
     assert_eq!(site.publish("session=ada").await, 201);
     let other = site.cluster.join().await;
@@ -163,7 +163,7 @@ async fn a_request_that_anonymous_rights_cover_is_served_whatever_its_cookies() 
 }
 
 #[tokio::test]
-async fn new_cookies_reach_only_the_request_that_caused_the_call() {
+async fn cookies_that_the_application_sets_reach_only_the_request_that_caused_the_auth_call() {
     let site = Site::start().await;
     site.application.lock().unwrap().headers = vec![("set-cookie", "session=new"), ("set-cookie", "remember=new")];
     let cookies = async |cookie: &str| {
@@ -187,7 +187,7 @@ async fn a_response_that_may_not_be_stored_is_not_reused() {
 }
 
 #[tokio::test]
-async fn the_application_is_told_the_site_that_a_trusted_proxy_names_and_tenants_share_no_response() {
+async fn auth_calls_carry_the_host_from_a_trusted_proxy_and_responses_are_not_shared_between_hosts() {
     for (arguments, expected) in [
         (&[][..], [None, None]),
         (&["--trusted-proxy", "127.0.0.1"], [Some("a.example"), Some("b.example")]),
@@ -217,7 +217,7 @@ async fn subdomains_of_a_site_may_use_a_session_and_look_alikes_may_not() {
 }
 
 #[tokio::test]
-async fn a_late_response_serves_the_retry_and_is_cached_only_if_it_allows_that() {
+async fn a_late_auth_response_serves_the_retried_request_and_is_cached_only_if_its_headers_allow_it() {
     let late_response = async |cache_control, afterwards| {
         let site = Site::start().await;
         site.application.lock().unwrap().headers = vec![("cache-control", cache_control)];
@@ -237,7 +237,7 @@ async fn a_late_response_serves_the_retry_and_is_cached_only_if_it_allows_that()
 }
 
 #[tokio::test]
-async fn a_session_is_checked_again_after_each_lost_call() {
+async fn a_session_is_checked_again_after_each_auth_call_that_timed_out() {
     let site = Site::start().await;
     site.force_response(Some((408, "")));
     assert_eq!([site.publish("session=ada").await, site.publish("session=ada").await], [503, 503]);
@@ -246,7 +246,7 @@ async fn a_session_is_checked_again_after_each_lost_call() {
 }
 
 #[tokio::test]
-async fn one_failing_session_does_not_lower_the_concurrency_for_requests_that_are_not_retried() {
+async fn one_failing_session_does_not_lower_the_concurrency_limit_for_other_auth_calls() {
     let site = Site::start().await;
     site.force_response(Some((500, "")));
     for _ in 0..6 {
@@ -269,7 +269,7 @@ async fn one_failing_session_does_not_lower_the_concurrency_for_requests_that_ar
 }
 
 #[tokio::test]
-async fn calls_keep_their_permits_after_their_requests_have_given_up() {
+async fn auth_calls_keep_their_concurrency_permits_after_their_requests_have_given_up() {
     let site = Site::start().await;
     let _held = site.hold_responses().await;
     for wave in 0..2 {
