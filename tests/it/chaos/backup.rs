@@ -20,7 +20,8 @@ pub(super) async fn save(testbed: &Testbed, node: usize) -> Option<String> {
     Some(file)
 }
 
-/// Restores a backup into a new cluster, which must have all messages and answer old cursors with an epoch gap.
+/// Restores a backup into a new cluster. That cluster must have all messages, and must send a gap event to a client
+/// that resumes with a cursor of the old cluster.
 pub(super) async fn restore(testbed: &Testbed, topics: &Topics, stored: &StoredState) -> Option<()> {
     let file = save(testbed, 0).await?;
 

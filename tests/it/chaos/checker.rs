@@ -35,7 +35,7 @@ pub(crate) enum Anomaly {
     AckedWhileIsolated { node: String, key: String },
     /// While a node was being stopped, a publisher was left without an outcome.
     UnknownAtStop { stopped: String, node: String, key: String },
-    /// A gap names a topic that has evicted nothing.
+    /// A gap event names a topic that has evicted no messages.
     FalseGap { subscriber: String, topic: String },
     /// A subscriber missed messages of its topics without a gap event.
     SilentGap { subscriber: String, missing: Vec<String> },
@@ -186,7 +186,7 @@ fn check_batches(history: &History, node: &str, state: &StoredState) -> Vec<Anom
         is_scattered.then(|| Anomaly::ScatteredBatch { node: node.to_owned(), positions })
     };
 
-    // A batch whose keys were forgotten may rightly be stored twice.
+    // If a topic has forgotten a batch's idempotency keys, a retry may store the batch again, so it isn't checked.
     let batches = history.batches.iter().filter(|keys| !keys.iter().any(|key| history.forgettable.contains(key)));
     batches.filter_map(anomaly).collect()
 }
@@ -303,8 +303,9 @@ fn check_stops(history: &History) -> Vec<Anomaly> {
     anomalies
 }
 
-/// The messages that subscribers should receive, by topic and position: the stored ones and the evicted ones. If an
-/// evicted message had an unknown outcome or a forgotten key, only the subscribers' records show that it existed.
+/// The messages that subscribers should receive, by topic and position: the stored ones and the evicted ones. An
+/// evicted message may never have been acknowledged, or may be a second copy from a late retry. Such a message is known
+/// only because a subscriber received it.
 fn deliverable_messages<'a>(
     history: &'a History,
     state: &'a StoredState,
@@ -402,7 +403,7 @@ fn check_hub(history: &HubHistory) -> Vec<Anomaly> {
             let subscriber = name.clone();
             let id = update.id.clone();
             if !acknowledged.contains(update) {
-                // This includes the copy of an update that was stored twice, since only one id was acknowledged.
+                // If an update was stored twice, its second copy is reported here, since only one id was acknowledged.
                 anomalies.push(Anomaly::Unknown { subscriber, id });
             } else if !received.insert(update) {
                 anomalies.push(Anomaly::DuplicateDelivery { subscriber, id });

@@ -368,7 +368,7 @@ fn lost_duplicated_and_reordered_mercure_updates_are_found() {
 fn a_multi_topic_batch_that_is_stored_partly_or_not_contiguously_is_found() {
     let batch = |positions: [u64; 3]| move |history: &mut History| history.batches = vec![positions.map(key).into()];
     check_tampered(batch([3, 4, 5]), &[]);
-    // None of these is stored.
+    // No message of this batch is stored, which is allowed.
     check_tampered(batch([11, 12, 13]), &[]);
     check_tampered(batch([9, 10, 11]), &both(|node| Anomaly::PartialBatch { node, missing: vec![key(11)] }));
     for positions in [[3, 4, 6], [4, 3, 5]] {

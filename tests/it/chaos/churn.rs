@@ -33,7 +33,7 @@ struct Record {
     abandoned: Vec<String>,
 }
 
-/// When each topic was deleted. Topics that a request with an unknown outcome could recreate are left out.
+/// When each topic was deleted. A topic is left out if a request with an unknown outcome could still create it again.
 pub(super) type Deletions = BTreeMap<String, Instant>;
 
 impl Churn {
@@ -99,7 +99,8 @@ async fn churn(mut client: WorkloadClient, stop: CancellationToken) -> Record {
             let topic = format!("abandoned:{number}");
             let create = Request::post("/topics", &json!({ "name": topic, "endAfterSeconds": 1 }));
             client.retry_until_status(&create, &[200, 201]).await;
-            // On a busy machine, the topic may end before this publish arrives.
+            // On a busy machine, the topic may be closed as abandoned before this publish arrives, which results in
+            // 409.
             client.retry_until_status(&publish(&topic, false), &[201, 409]).await;
             record.abandoned.push(topic);
         }

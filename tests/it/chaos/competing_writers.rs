@@ -29,7 +29,8 @@ pub(super) fn start(mut client: WorkloadClient) -> Worker<()> {
     })
 }
 
-/// Lets two writers publish responses that differ after a shared start, and checks that the topic holds only one.
+/// Lets two writers publish to one topic. Their chunks are the same at first, and then differ. Checks that the topic
+/// holds the chunks of only one writer.
 async fn compete(client: &mut WorkloadClient, topic: &str) {
     let shared = client.rng.usize(..CHUNKS / 2);
     let delay = client.rng.u64(..3 * PAUSE_MS_MAX);
@@ -49,14 +50,15 @@ async fn compete(client: &mut WorkloadClient, topic: &str) {
         let page = client.retry_until_status(&request, &[200, 404, 500]).await.json();
         let messages = page["messages"].as_array().into_iter().flatten();
         let values: Vec<Value> = messages.map(|message| message["value"].clone()).collect();
-        // Too few messages mean that the node lags behind, or has a damaged disk.
+        // If the node has too few messages, it lags behind or has a damaged disk, so the loop reads again.
         if values.len() >= confirmed_max {
             break values;
         }
         sleep(Duration::from_millis(PAUSE_MS_MAX)).await;
     };
 
-    // A writer whose retry finds its keys forgotten can't tell its own chunks from those of the other writer.
+    // If the topic has forgotten the idempotency keys of a retry, the writer can't tell its own chunks from those of
+    // the other writer. It then gives up, and the topic may be incomplete.
     let may_be_truncated = first.unknown_outcomes + second.unknown_outcomes > 0;
     let is_from_one_writer = responses.iter().any(|response| response.starts_with(&stored));
     if !is_from_one_writer || (confirmed_max < CHUNKS && !may_be_truncated) {

@@ -1,5 +1,5 @@
-//! Coverage points: the situations that the invariants are about. An invariant proves nothing in a run that never
-//! reached its situation.
+//! Coverage points: the situations that a run must reach, such as a retry or a gap. A check that passes proves nothing
+//! if the situation that it guards against never occurred.
 
 use super::delivery::DeliveryCheck;
 use super::fault::Fault;
@@ -12,7 +12,7 @@ pub(super) enum CoveragePoint {
     Fault(Fault),
     Feature(Feature),
     Stream(Protocol),
-    /// An activity stalled for 30 s, and a finding reported it.
+    /// An activity stalled for 30 s, and a health warning reported it.
     ReportedStall(Activity),
     TwoFaultsAtOnce,
     StopWithWritesInFlight,
@@ -20,20 +20,20 @@ pub(super) enum CoveragePoint {
     /// A publish with an unknown outcome was retried, and turned out to have been stored.
     RetryOfStored,
     KeyExpired,
-    /// A key was evicted by a count limit.
+    /// An idempotency key was evicted because the limit on the number of keys was reached.
     KeyEvicted,
-    /// A key was retried that one more message would have evicted.
+    /// A publish was retried with the oldest idempotency key that its topic still had to remember.
     OldestKeyRepeated,
-    /// All nodes restarted from rows whose evicted keys had been swept out.
+    /// All nodes restarted after they had erased evicted idempotency keys from their disks.
     RestartAfterSweep,
     InsufficientStorage,
-    /// Thousands of topics were removed from disks at their watermark while a store file was corrupt.
+    /// Thousands of topics were deleted to free nearly full disks, while a file of a store was corrupt.
     SpaceFreedDespiteDamage,
     /// A subscriber that had received messages opened another stream.
     Resume,
     /// A subscriber gave up a stream that had been silent for 30 s.
     SilentStream,
-    /// A node that couldn't deliver asked a subscriber to move.
+    /// A node that couldn't deliver messages asked a subscriber to reconnect to another node.
     MovedDuringFault,
     /// A topic was created and deleted just after the leader was cut off.
     DeletedDuringFailover,
@@ -43,30 +43,35 @@ pub(super) enum CoveragePoint {
     /// One connection had two gaps, with messages between them.
     GapAfterGap,
     GapOfPattern,
-    /// A pattern that matches thousands of topics resumed after few messages.
+    /// A subscriber whose pattern matches thousands of topics resumed after missing only a few messages, and got a gap
+    /// event.
     GapAmongIdleTopics,
-    /// A gap could name only some of its topics.
+    /// A gap event concerned more topics than it can list.
     GapOfTooManyTopics,
-    /// A gap named no topic, because their tombstones had been merged.
+    /// A gap event listed no topics, because the node no longer remembered the names of the deleted ones.
     GapOfForgottenTopics,
     /// Dozens of pattern readers followed thousands of topics through the faults.
     PatternFanout,
-    /// Hundreds of pattern readers were idle after one message from each of thousands of topics.
+    /// Hundreds of pattern readers stayed connected and idle, after each had received one message from each of
+    /// thousands of topics.
     IdlePatternFanout,
     /// Thousands of messages of one topic were evicted at once.
     EvictionInBlocks,
-    /// Before `repl.ready`, a gap came right before a message that was older than two checkpoints.
+    /// Messages were evicted while a stream replayed them from disk. The evidence is a gap event during the replay,
+    /// followed by a message so old that it can't have come from memory.
     StoreReadDuringEviction,
     RawStreamResumed,
-    /// A competing writer was refused although the topic had forgotten the key of its chunk.
+    /// The second of two competing writers was refused, although the topic had forgotten the idempotency key that would
+    /// have revealed the conflict.
     CompetingWriterRefusedWithoutKey,
     RevokedWhileReading,
-    /// A few users had exhausted both limits before the others arrived.
+    /// A few users had exhausted the limits on presence members and on tickets before the other users arrived.
     MembersAndTicketsFull,
     RevocationsFull,
     /// A user whose page stayed open had no stream for longer than the grace period.
     DisconnectedBeyondGrace,
-    /// A row for another topic followed hundreds of rows for a webhook topic that keeps one message.
+    /// An outbox row for an unrelated topic was queued behind hundreds of rows for a topic that keeps one message and
+    /// is sent to the webhook.
     RowBehindRetentionOfOne,
     WebhookGap,
     /// The receiver got a message again after acknowledging it.
@@ -134,7 +139,7 @@ impl CoveragePoint {
         faults.chain(Feature::ALL.map(Self::Feature))
     }
 
-    /// Whether the scenario has what a rare coverage point needs. The common ones are reachable in any scenario.
+    /// Whether the scenario has the features and faults that this point needs. Only rare points have such needs.
     pub(super) fn is_reachable_in(self, scenario: &Scenario) -> bool {
         let lasts = |fault| scenario.phases.iter().any(|one| one.duration > STALL_LIMIT && one.faults.contains(&fault));
         match self {

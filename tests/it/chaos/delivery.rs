@@ -17,11 +17,12 @@ use super::violation::Violation;
 use super::worker::Worker;
 use crate::support::cluster::{DEADLINE, with_timeout};
 
-/// The shortest phase that is checked. The check prolongs a phase until the subscribers have moved, and brief faults
-/// should stay brief.
+/// Fault phases that are shorter than this are not checked. The check keeps a fault active until the subscribers have
+/// moved to another node, which would turn every brief fault into a long one.
 const PHASE_MIN: Duration = Duration::from_secs(7);
 
-/// Keeps one subscriber on each node, because elections decide which node a partition leaves behind.
+/// Keeps one subscriber on each node, because it isn't known in advance which node a partition will cut off from the
+/// leader.
 pub(super) struct DeliveryCheck {
     context: Context,
     subscribers: Vec<Subscriber>,

@@ -7,8 +7,8 @@ use fastrand::Rng;
 
 use super::scenario::{Feature, MIB, Scenario, one_of};
 
-/// Durations of a fault phase, in seconds. The longest exceeds the clients' timeouts and the deadline for reporting a
-/// stall.
+/// The possible durations of a fault phase, in seconds. The longest exceeds the clients' timeouts, and the time within
+/// which a node must report a stall.
 const DURATIONS: [u64; 7] = [1, 1, 2, 3, 7, 14, 36];
 
 /// Faults that are active at the same time.
@@ -52,8 +52,8 @@ pub(super) enum Fault {
     FullDisk,
     /// A topic grows until publishes are refused, and is then deleted.
     FillTopic,
-    /// Another program fills all disks to their watermark, and then [small topics](super::small_topics) are removed to
-    /// make room. Only scenarios with many topics use it, so it is not in [`Self::ALL`].
+    /// Another program fills all disks until publishes are refused, and then [small topics](super::small_topics) are
+    /// removed to make room. Only scenarios with many topics use it, so it is not in [`Self::ALL`].
     DiskWatermark,
     /// Every fsync of every node takes longer.
     SlowDisks,
@@ -67,8 +67,8 @@ pub(super) enum Fault {
     DamageMessage,
     /// Half of a message segment is zeroed while the node runs.
     DamageSegment,
-    /// Half of one of the two files of a topic segment is zeroed while the node runs. It only accompanies
-    /// [`Self::DiskWatermark`], so it is not in [`Self::ALL`].
+    /// A segment of topic metadata is stored in two copies. Half of one copy is zeroed while the node runs. This fault
+    /// only accompanies [`Self::DiskWatermark`], so it is not in [`Self::ALL`].
     DamageTopics,
     /// A follower loses its data, and rejoins as a new node.
     LoseDisk,
@@ -176,7 +176,7 @@ impl Fault {
         }
     }
 
-    /// Whether the scenario has what the fault acts on.
+    /// Whether the scenario has the component that the fault acts on, such as a follower or a database.
     pub(super) fn fits(self, scenario: &Scenario) -> bool {
         match self {
             Self::PowerCut | Self::FullDisk => scenario.disk_bytes.is_some(),
@@ -258,7 +258,8 @@ impl FaultPhase {
         Self { faults: vec![fault], duration: Duration::ZERO, burst: true }
     }
 
-    /// Draws one or two of `kinds`. If `kinds` includes [`Fault::Flood`], half of the phases without it get it as well.
+    /// Generates a phase with one or two random faults from `kinds`. If `kinds` includes [`Fault::Flood`] and it wasn't
+    /// chosen, it is added to half of the phases.
     pub(super) fn draw(rng: &mut Rng, kinds: &[Fault], nodes: usize) -> Self {
         let mut faults = vec![one_of(rng, kinds)];
         let compatible: Vec<Fault> = kinds.iter().copied().filter(|fault| fault.allows(faults[0], nodes)).collect();
@@ -273,7 +274,8 @@ impl FaultPhase {
         Self { faults, duration: Duration::from_secs(one_of(rng, &DURATIONS)), burst: rng.bool() }
     }
 
-    /// Draws a phase with full disks, and corruption that leaves a majority able to free space.
+    /// Generates a phase in which all disks are nearly full and files are corrupted. A majority of the nodes can still
+    /// free space.
     pub(super) fn draw_disk_watermark(rng: &mut Rng, nodes: usize) -> Self {
         let others = one_of(rng, &[Fault::DamageSegment, Fault::DamageMessage, Fault::DamageCheckpoint]);
         let damage = if nodes == 1 || rng.bool() { Fault::DamageTopics } else { others };

@@ -1,6 +1,8 @@
-//! The fixed scenarios, which `make test-chaos` runs, and tests that together they contain everything.
+//! The fixed scenarios, which `make test-chaos` runs. The tests below check that together they cover every fault and
+//! feature.
 //!
-//! A new fault or feature changes what every seed generates. Choose new seeds then, with short phases and few extra topics.
+//! A new fault or feature changes what every seed generates. Choose new seeds then, with short phases and few extra
+//! topics.
 
 use std::time::Duration;
 
@@ -33,7 +35,7 @@ fn the_fixed_scenarios_contain_a_single_node_tiny_limits_and_every_workload() {
     assert!(any_scenario(|scenario| scenario.key_limit == Some(KeyLimit::EachTopic)));
     assert!(any_scenario(|scenario| scenario.key_limit == Some(KeyLimit::AllTopics)));
 
-    // Some invariants are checked only if no key is forgotten.
+    // Some invariants can only be checked in a scenario in which no idempotency key is forgotten.
     assert!(any_scenario(|scenario| !scenario.forgets_keys()));
 }
 

@@ -21,9 +21,11 @@ pub(crate) struct History {
     pub(crate) partition_windows: Vec<FaultWindow>,
     /// The periods from a SIGTERM to the node's exit during which no other node had a fault.
     pub(crate) stop_windows: Vec<FaultWindow>,
-    /// Attempts that were answered 504 before their deadline, or whose connection broke although they were stored.
+    /// Attempts whose outcome a node should have reported, but didn't: it responded with 504 before the timeout, or it
+    /// stored the message and closed the connection. These are anomalies during a planned stop.
     pub(crate) unanswered: Vec<Attempt>,
-    /// Keys that a topic may have forgotten before a request with them arrived.
+    /// Idempotency keys that a topic may have forgotten before a retry arrived, so that their messages may be stored
+    /// twice.
     pub(crate) forgettable: BTreeSet<String>,
     pub(crate) hub: HubHistory,
     /// The keys of each multi-topic batch, in the order of its lines. Each line has attempts of its own.

@@ -51,7 +51,7 @@ impl Hub {
         let last = with_timeout("the last update", publish(&mut self.client, LAST.to_owned())).await;
         history.publishers.push(vec![last]);
 
-        // Only a stream shows what the hub of a node stores.
+        // The hub has no API that lists stored updates, so each node's updates are read through a stream.
         for node in self.client.context.nodes.clone() {
             let mut client = self.client.fork();
             client.context.nodes = vec![node.clone()];

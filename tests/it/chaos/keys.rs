@@ -31,7 +31,7 @@ const BATCH_KEYS_MAX: u64 = 40;
 
 pub(super) struct Keys(Worker<StoppedKeys>);
 
-/// The workload after it has stopped. Nothing more is published to its topics, so their oldest keys stay the oldest.
+/// The workload after it has stopped. Nothing more is published to its topics, so no further keys are evicted.
 pub(super) struct StoppedKeys {
     client: WorkloadClient,
     /// The most keys that a topic keeps once the leader has enforced the limit.
@@ -43,7 +43,8 @@ pub(super) struct StoppedKeys {
 struct Topic {
     name: String,
     last_seq: u64,
-    /// The keys that were sent only once, by seq. No delayed request can store them again.
+    /// The keys that were sent only once, by seq. Keys that were retried are left out, because a delayed attempt could
+    /// store them again.
     keys: BTreeMap<u64, String>,
 }
 
@@ -52,8 +53,8 @@ impl Keys {
         Self(Worker::start(|stop| publish_and_repeat(client, limit, stop)))
     }
 
-    /// Stops publishing. With `--erase-within`, also waits until the nodes have swept the evicted keys out of the rows
-    /// that they share with retained keys.
+    /// Stops publishing. With `--erase-within`, also waits until the nodes have erased the evicted keys from their
+    /// disks, which rewrites the rows that also hold the retained keys.
     pub(super) async fn stop(self, testbed: &Testbed) -> StoppedKeys {
         let stopped = self.0.stop("the last keys").await;
         if testbed.scenario.erase_within.is_none() {
@@ -88,7 +89,7 @@ impl StoppedKeys {
 async fn publish_and_repeat(mut client: WorkloadClient, limit: KeyLimit, stop: CancellationToken) -> StoppedKeys {
     let kept_max = match limit {
         KeyLimit::EachTopic => KEPT,
-        // A topic gets its fair share of the total, plus what deleted topics have left unused.
+        // A topic may keep its share of the total limit, plus a margin for the shares of deleted topics.
         KeyLimit::AllTopics => TOTAL / TOPICS + 100,
     };
 
@@ -96,7 +97,7 @@ async fn publish_and_repeat(mut client: WorkloadClient, limit: KeyLimit, stop: C
     let mut topics = Vec::new();
     for number in 0..TOPICS {
         let mut topic = Topic { name: format!("keyed:{number}"), last_seq: 0, keys: BTreeMap::new() };
-        // Keys outlive their messages.
+        // A short retention is enough, because a topic remembers keys after it has evicted their messages.
         topics::create(&mut client, &topic.name, Some(Retention::Messages(10))).await;
         while topic.last_seq <= kept_max {
             topic.publish(&mut client, KEPT / 2).await;
@@ -156,7 +157,8 @@ impl Topic {
     }
 }
 
-/// Returns the keys of the other publishers that were stored twice, after their topic was allowed to forget them.
+/// Returns the idempotency keys of other workloads whose messages were stored twice for a valid reason: so many
+/// messages came between the attempts that the topic had evicted the key.
 pub(super) fn displaced(history: &History) -> BTreeSet<String> {
     let stored = history.nodes.values().take(1).flat_map(|state| state.topics.values().flatten());
     let seen = history.subscribers.iter().flat_map(|subscriber| &subscriber.seen).filter_map(|seen| match seen {

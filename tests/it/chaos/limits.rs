@@ -29,7 +29,8 @@ const LIMITS: [(&str, &str, u64); 4] = [
     ("subscriptions", "--mercure-max-subscriptions", SUBSCRIPTIONS),
 ];
 
-/// The findings that outlast the scenario, because tickets and revocations do.
+/// The health warnings that may remain at the end of a scenario, because its tickets and revocations haven't expired by
+/// then.
 pub(super) const LASTING_FINDINGS: [&str; 2] = ["ticket_limit", "revocation_limit"];
 
 /// The number of users who subscribe to rooms that don't exist.
@@ -44,8 +45,8 @@ pub(super) fn arguments(has_hub: bool) -> Vec<String> {
     limits.into_iter().chain(["--presence=missing:*".to_owned()]).chain(listing).collect()
 }
 
-/// Returns once the limits on members and tickets are reached. The worker keeps taking every slot that becomes free,
-/// while a guest asks for tickets.
+/// Starts the greedy users, and returns once they have reached the limits on members and tickets. The returned worker
+/// keeps taking every slot that becomes free, while another user asks for tickets.
 pub(super) async fn fill(mut client: WorkloadClient, testbed: &Testbed) -> Worker<()> {
     let observer = &testbed.cluster.client;
     let url = testbed.cluster.url(0);

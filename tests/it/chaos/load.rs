@@ -23,8 +23,9 @@ const PUBLISHERS: usize = 6;
 /// The range of pauses between two requests of a publisher, except during a burst.
 const PAUSE_MS: Range<u64> = 0..500;
 
-/// In each cycle of this many requests, one is abandoned if its outcome is unknown, one is read back, one is followed
-/// by a retry of an earlier request, and one is followed by a different message with the same key.
+/// Each publisher repeats a cycle of this many requests. Four requests of a cycle are special: one is abandoned if its
+/// outcome is unknown, one is read back, one is followed by a retry of an earlier request, and one is followed by a
+/// different message with the same idempotency key.
 const CYCLE: usize = 8;
 
 const BATCH_LINES: Range<usize> = 2..6;
@@ -107,7 +108,8 @@ impl Load {
         let mut publisher = Publisher::new(self.client.fork());
         let mut positions = Vec::new();
         for topic in self.topics.all() {
-            // If the key expires before the acknowledgement, another message is sent.
+            // A publish is abandoned if its idempotency key expires before it is acknowledged. The loop then tries a
+            // new message.
             let last = async {
                 for number in 0.. {
                     let mut last = Publish::single(&topic, &format!("last-{topic}-{number}"));

@@ -1,4 +1,5 @@
-//! Checks the nodes' logs. A cluster heals a node that has corrupted its own store, so no client would notice that.
+//! Checks the nodes' logs for panics and corruption. If a node corrupts its own store, the cluster repairs it, so only
+//! the log shows the bug.
 
 use super::coverage::CoveragePoint;
 use super::testbed::Testbed;
@@ -15,7 +16,8 @@ pub(super) fn check(Testbed { cluster, damaged, recorder, .. }: &Testbed) {
             recorder.report(Violation::Panicked { node, line: line.to_owned() });
         }
 
-        // A node that has discarded its store to make room finds it missing at the start that follows.
+        // A node may delete its own store to make room for a snapshot. At its next start it then logs the store as
+        // missing, which is not corruption.
         let is_discarded = |line: &str| line.contains("it is missing") && log.contains("discarded the outdated data");
         let reports_damage = |line: &&str| DAMAGE_TEXTS.iter().any(|text| line.contains(text)) && !is_discarded(line);
         if !damaged.contains(&node)

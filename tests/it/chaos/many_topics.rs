@@ -21,7 +21,8 @@ use super::violation::Violation;
 use super::worker::Worker;
 use crate::support::cluster::{wait_until, with_timeout};
 
-/// The kind of each topic, by its number. Adjacent topics share a page of the topic table and a row of the index.
+/// The kinds of topics, which are assigned in turn by topic number. The kinds alternate so that they are mixed within
+/// each of the node's internal pages of topics.
 const KINDS: [&str; 8] = ["kept", "last", "kept", "aging", "kept", "last", "deleted", "idle"];
 
 /// The kinds that readers select.
@@ -34,19 +35,22 @@ pub(super) const REQUEST_LINES_MAX: usize = 1000;
 const UPDATED: usize = 12;
 const DELETED_MAX: usize = 3;
 
-/// This round updates more topics of each kind than a gap can name.
+/// The number of the round that updates more topics of each kind than a gap event can list.
 const BUSY_ROUND: u64 = 3;
 
-/// This round adds 50% more topics, which all expire at once. With 24,000 topics, that merges all earlier tombstones.
+/// The number of the round that adds a wave of 50% more topics, which all expire at once. With 24,000 topics, these are
+/// so many deletions that the nodes forget the names of all topics that were deleted earlier.
 const WAVE_ROUND: u64 = 7;
 const WAVE: &str = "many:wave-*";
 
-/// How long the workload may take to stop. After short faults, all rounds up to the wave may still have to run.
+/// How long the workload may take to stop. If the faults were short, it may still have to run all rounds up to
+/// [`WAVE_ROUND`].
 const ROUNDS_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
 const LAST_TO_EXPIRE: &str = "many:final:aging";
 
-/// A cursor this many rounds old has missed few messages, but they are old enough to have expired.
+/// How many rounds back a recent cursor is. A reader that resumes from there has missed few messages, but some of them
+/// have already expired.
 const RECENT_ROUNDS: usize = 6;
 
 pub(super) struct ManyTopicsWorkload {
@@ -95,7 +99,8 @@ impl ManyTopicsWorkload {
         Self { rounds: Worker::start(|stop| writer.run(stop)), readers }
     }
 
-    /// Ends with a round without faults or floods, so that every scenario has each kind of loss among idle topics.
+    /// Stops the workload after one more round without faults or floods. That round ensures that in every scenario,
+    /// messages are lost in each possible way while most topics are idle.
     pub(super) async fn stop(self, testbed: &Testbed) -> RoundWriter {
         let mut writer = self.rounds.stop_within(ROUNDS_TIME_MAX, "the rounds end").await;
         for url in testbed.cluster.urls() {
@@ -116,8 +121,8 @@ impl ManyTopicsWorkload {
 }
 
 impl RoundWriter {
-    /// Resumes each selection from before the last round, when few messages have been missed, and then from the first
-    /// round.
+    /// Checks two resumes for each of [`SELECTIONS`]: one from just before the last round, which has missed few
+    /// messages, and one from the first round.
     pub(super) async fn check(mut self) {
         for round in [self.cursors.len() - 2, 0] {
             for kind in SELECTIONS {

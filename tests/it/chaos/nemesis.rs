@@ -36,14 +36,15 @@ const ACKS: usize = 20;
 /// The fsync latency of a throttled cloud volume.
 const SLOW_FSYNC: Duration = Duration::from_millis(150);
 
-/// How long a node may take to notice that its disk is full, and to free its ballast.
+/// How long a node may take to notice that its disk is full, and to delete its ballast: the file that reserves space
+/// for that case.
 const BALLAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many clients fill the disks in parallel. That takes about 500 publishes.
 const FILLERS: usize = 6;
 const FILL_TIME_MAX: Duration = Duration::from_secs(4 * 60);
 
-/// How long a repair may take. This is slightly longer than a stall may last without a finding.
+/// How long a repair may take. This is slightly more than the 30 s after which a node must report a stall.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(super) struct Nemesis<'a> {
@@ -223,7 +224,8 @@ impl<'a> Nemesis<'a> {
             Fault::PauseLeader | Fault::PauseFollower => self.node(node).signal(Signal::CONT),
             Fault::BlackholeLeader | Fault::BlackholeFollower => self.cluster().network().plug(node),
             Fault::IsolateLeader | Fault::IsolateFollower => {
-                // Healing restores all links, so only the first of two isolated nodes to be healed has a valid window.
+                // Healing restores all links at once. If two nodes were isolated, the second is already reconnected
+                // when its turn comes, so only the first one's partition is recorded.
                 let is_first = self.history.partition_windows.last().is_none_or(|window| window.ended < since);
                 let node = self.cluster().url(node).to_owned();
                 let ended = self.client.context.clock.now();
@@ -310,14 +312,15 @@ impl<'a> Nemesis<'a> {
         File::options().write(true).open(file).and_then(|file| file.write_all_at(intact, 0)).expect("written");
     }
 
-    /// If the damaged node refuses to start, a member of a cluster is replaced. A single node is restored from its
-    /// copy, and must then have all its data.
+    /// Waits until a node with a damaged file serves or exits. If it refuses to start, it is replaced with a new node.
+    /// In a single-node cluster it is instead restored from its copy, and must then have all its data.
     async fn start_damaged(&mut self, Damaged { node, copy, .. }: &Damaged) {
         let process = self.node(*node);
         let serves = wait_until("the damaged node serves or exits", async || {
             if process.is_running() { process.is_ready().then_some(true) } else { Some(false) }
         });
-        // A database that has lost its last commits may name segments that are gone. A single node starts without those.
+        // Damage can roll the store's database back to a state that lists deleted segments. A single node then starts
+        // without that data, which counts here as a refusal to start.
         let serves = serves.await && (copy.is_none() || !process.log().contains("reading all that is intact"));
 
         if !serves {
@@ -397,8 +400,8 @@ impl<'a> Nemesis<'a> {
         self.damaged = Some(Damaged { node, fault, file, intact, copy });
     }
 
-    /// Fills the disk, and again after the node has released its ballast. Without a quorum the node may write nothing,
-    /// and so release nothing.
+    /// Fills the disk, and fills it again after the node has deleted its ballast file to make room. Without a quorum
+    /// the node may write nothing, and so may never notice that the disk is full.
     async fn fill_disk(&mut self, node: usize) {
         self.testbed.disks[node].fill();
         let ballast = self.node(node).data_dir().join("ballast");

@@ -33,11 +33,13 @@ const BULK_ROWS: usize = 2000;
 /// This topic keeps one message, and gets a row from each transaction. The webhook matches it.
 pub(super) const LATEST_TOPIC: &str = "rows:latest";
 
-/// A transaction changes one record this many times, and then inserts a row for a topic that the webhook doesn't match.
+/// To check for delays, a transaction inserts this many rows for [`LATEST_TOPIC`], and then one unrelated row for a
+/// topic that the webhook doesn't match.
 const CHANGES: usize = 300;
 const UNRELATED_TOPIC: &str = "rows:unrelated";
 
-/// The unrelated row counts as late after this many pauses. Each includes a publish, so a busy machine gets more time.
+/// The unrelated row counts as late after this many polls. Each poll includes a publish, so a busy machine gets more
+/// time.
 const LATE_AFTER_PAUSES: usize = 80;
 
 /// The pause between two transactions.
@@ -106,8 +108,9 @@ impl Application {
     }
 }
 
-/// Checks that a topic that keeps one message delays no later row, however slow the receiver is. Call it while no fault
-/// is active, and before any flood: after a flood, the receiver may lag so far that rows are right to wait.
+/// Checks that rows for a topic that keeps one message don't delay later rows, however slow the webhook's receiver is.
+/// Call it while no fault is active, and before any flood: after a flood, the receiver may lag so far behind that the
+/// outbox waits for it by design.
 pub(super) async fn check_delay(client: &mut WorkloadClient, postgres: &Postgres) {
     let unrelated = insert_rows_sql(UNRELATED_TOPIC, 1, 1);
     let waiting = format!("select id from repl_outbox where topic = '{UNRELATED_TOPIC}'");

@@ -20,10 +20,12 @@ use super::violation::Violation;
 use super::worker::Worker;
 use crate::support::cluster::{DEADLINE, with_timeout};
 
-/// The number of subscribers with the same pattern. It is enough for a write group on at least one node.
+/// The number of subscribers with the same pattern. It is enough for at least one node to serve them as a write group,
+/// in which one task writes to all streams.
 const IDENTICAL_READERS: usize = 24;
 
-/// A leak of 50 bytes per reader and topic would amount to 1.5 times the allowed memory growth.
+/// The number of idle readers. With this many, a leak of 50 bytes per reader and topic amounts to 1.5 times the allowed
+/// memory growth.
 const IDLE_READERS: usize = 600;
 const TOPICS: usize = 5000;
 

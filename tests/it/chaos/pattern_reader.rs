@@ -10,7 +10,8 @@ use super::topics::{position, texts};
 use super::violation::Violation;
 use crate::support::cluster::Message;
 
-/// Every reader also subscribes to this topic. The value of each message is the number of the round that it ends.
+/// The topic that marks the end of each round, with a message whose value is the round's number. Every reader
+/// subscribes to it.
 pub(super) const ROUNDS: &str = "many:rounds:kept";
 
 /// The most topics that a gap event names, according to docs/protocol.md.
@@ -140,7 +141,7 @@ impl PatternReader {
 #[derive(Default)]
 struct GapCoverage<'a> {
     named: HashSet<&'a str>,
-    /// The number of gaps that may concern any topic.
+    /// The number of gap events so far that listed no topics, or not all. Such a gap may concern any topic.
     unnamed: usize,
     /// The value of `unnamed` at the last message of each topic.
     unnamed_before: HashMap<&'a str, usize>,
@@ -172,7 +173,8 @@ fn is_kept(topic: &str) -> bool {
 fn a_reader_must_get_each_message_once_or_a_gap_event_that_covers_it() {
     let published = [(1, "many:1:last"), (2, "many:1:last"), (3, "many:1:last"), (4, "many:2:kept"), (5, ROUNDS)];
     let published = published.map(|(position, topic)| (position, topic.to_owned()));
-    // A digit is a message. `n` is a gap that names the first topic, `k` the second, and `u` none.
+    // Each character is an event. A digit is the message at that position, `n` is a gap in the first topic, `k` is a
+    // gap in the second, and `u` is a gap that lists no topics.
     let violations = |events: &str| {
         let seen = events.chars().map(|event| match event {
             'n' => Seen::Gap(vec![published[0].1.clone()]),

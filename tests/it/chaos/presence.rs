@@ -26,18 +26,18 @@ const LOG: &str = "presence:log";
 const RESIDENTS: usize = 6;
 const VISITORS: usize = 4;
 
-/// There are more pages than visitors, so that some visitors have streams on two nodes.
+/// The number of pages that visitors open. It exceeds the number of visitors, so that some have streams on two nodes.
 const VISITORS_PAGES: usize = 6;
 
 /// The pause before the next page is opened or closed.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a leave may take beyond the grace period: far more than it needs, but less than a node takes to notice a
-/// silent client.
+/// How long after the grace period a user may still be listed. This is far more than a leave needs, but less than a
+/// node takes to time out a silent client, so the node must have noticed the closed connection.
 const LEAVE_SLACK: Duration = Duration::from_secs(20);
 
-/// After a fault, users have up to 70 s to reconnect. Each election restarts that period, and a busy machine has
-/// several elections.
+/// How long it may take until all visitors have left. After a fault, users have up to 70 s to reconnect. Each election
+/// restarts that period, and a busy machine has several elections.
 const LEAVES_TIME_MAX: Duration = Duration::from_secs(4 * 60);
 
 pub(super) struct Users {
@@ -98,8 +98,8 @@ impl Users {
     }
 }
 
-/// Deletes the rooms. Call it before their log is deleted: residents may still be members, and nodes report leaves that
-/// have no log.
+/// Deletes the rooms. Call it before the topic of their presence log is deleted. Residents may still be members, and
+/// the nodes would raise a health warning if they couldn't log their leaves.
 pub(super) async fn delete_rooms(client: &mut WorkloadClient) {
     for room in ROOMS {
         client.retry_until_status(&Request::delete(&format!("/topics/{room}")), &[204, 404]).await;
@@ -107,7 +107,7 @@ pub(super) async fn delete_rooms(client: &mut WorkloadClient) {
 }
 
 /// Checks, for each protocol, that a user leaves after the grace period when their tab closes. An election extends that
-/// period, so the check is void after one.
+/// period, so the check is skipped if one occurs.
 async fn close_tabs(client: &mut WorkloadClient, testbed: &Testbed) {
     let scenario = client.context.scenario.clone();
     let observer = &testbed.cluster.client;

@@ -19,7 +19,8 @@ const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-
 /// The nodes' default publish timeout. A 504 that takes this long is caused by a slow machine, not by a planned stop.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An attempt that takes longer may have outlived a [short-lived key](Feature::ShortKeys) in transit.
+/// If an attempt takes longer than this, its [short-lived idempotency key](Feature::ShortKeys) may have expired before
+/// it arrived.
 const SHORT_KEY_DELAY_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Publisher {
@@ -120,7 +121,8 @@ impl Publisher {
         let recorder = self.client.context.recorder.clone();
         // The attempts whose outcome is unknown, each with whether its connection broke.
         let mut unknown = Vec::new();
-        // An acknowledged request that is sent again gets 200, whether or not an interrupted attempt was executed.
+        // Status 200 means that an earlier attempt was stored. That says something about an interrupted attempt only if
+        // the request is new, and not a repeat of an acknowledged one.
         let is_new = publish.first_sent.is_none();
 
         loop {
@@ -143,7 +145,8 @@ impl Publisher {
                 }
                 Outcome::Unknown => {
                     recorder.cover(CoveragePoint::UnknownOutcome);
-                    // A node ends a retry early if its keys would expire before the timeout.
+                    // A 504 before the timeout is recorded, except with competing writers. In that scenario idempotency
+                    // keys are evicted so quickly that a node may give up early by design.
                     let is_early = status == Ok(504)
                         && sent.elapsed() < PUBLISH_TIMEOUT
                         && !self.client.context.scenario.competing_writers;
@@ -172,8 +175,8 @@ impl Publisher {
         }
     }
 
-    /// Checks read-your-writes: a node has the message that it has just acknowledged. That is not promised for a node
-    /// that is shutting down, which is not ready, or for one that has restarted, which takes a new connection.
+    /// Checks read-your-writes: a node has the message that it has just acknowledged. The check is skipped if the node
+    /// is shutting down (it isn't ready) or has restarted (the client needed a new connection).
     pub(super) async fn read_back(&mut self, node: &str, message: &Message) {
         let connections = self.client.connections;
         let topic = self.client.send(node, &Request::get(&format!("/topics/{}", message.topic))).await;

@@ -27,22 +27,24 @@ const DESCRIPTORS_SLACK: u64 = 24;
 /// An allowance for caches, and for pages that the allocator keeps.
 pub(super) const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 
-/// An additional allowance for each of [many topics](super::many_topics).
+/// An additional allowance for each topic of the workload with [many topics](super::many_topics).
 const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 2;
 
-/// An allowance for the log, which keeps two files of up to 16 MiB here, and for one segment of dead topic rows.
+/// An allowance for the Raft log, which keeps two files of up to 16 MiB here, and for one segment with the metadata of
+/// deleted topics.
 const DISK_SLACK_KIB: u64 = 48 * KIB;
 
 /// How large the message segments may be when no topic is left.
 const SEGMENTS_BYTES_MAX: u64 = MIB;
 
-/// The same limit with the hub, whose updates aren't deleted. Beside live rows, the store tolerates a segment of dead
-/// ones.
+/// Like [`SEGMENTS_BYTES_MAX`], for a scenario with the Mercure hub. The hub's updates aren't deleted, and a store that
+/// isn't empty may keep a whole segment of deleted data.
 const SEGMENTS_BYTES_MAX_WITH_HUB: u64 = 17 * MIB;
 
 const SET_ASIDE: &str = "store_set_aside";
 
-/// The code of a finding that lasts for an hour, and so outlasts the scenario.
+/// The code of the health warning about lost webhook messages. It lasts for an hour, so it may remain at the end of a
+/// scenario.
 pub(super) const WEBHOOK_LOSS: &str = "webhook_messages_lost";
 
 const FILLER_TOPIC: &str = "filler";
@@ -135,7 +137,7 @@ pub(super) async fn check(testbed: &Testbed, mut client: WorkloadClient, before:
 
     testbed.progress.set_pending(Activity::Space, false);
 
-    // A finding must report each damaged store that a node has set aside.
+    // If a node has kept a damaged store for inspection, a health warning must report that.
     for node in (0..nodes.len()).filter(|node| set_aside_bytes(&nodes[*node]) > 0) {
         let findings = stalls::findings(&mut client, nodes[node].url()).await;
         if findings.is_some_and(|codes| !codes.contains(SET_ASIDE)) && set_aside_bytes(&nodes[node]) > 0 {
@@ -145,7 +147,7 @@ pub(super) async fn check(testbed: &Testbed, mut client: WorkloadClient, before:
     testbed.recorder.log(format_args!("quiescent: {:?}, before the load: {before:?}", usage(testbed)));
 }
 
-/// Describes a resource or finding that the node still holds, if there is one.
+/// Describes a resource that the node hasn't released, or a health warning that it still reports, if there is one.
 async fn leftover(testbed: &Testbed, client: &mut WorkloadClient, node: &Node, before: Usage) -> Option<String> {
     let now = node.usage();
     // Messages and stores that were set aside have their own checks.

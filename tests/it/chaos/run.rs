@@ -72,8 +72,8 @@ pub(super) async fn run_scenario(testbed: &mut Testbed) {
         run.run_phase(testbed, phase).await;
     }
 
-    // Only a restart shows what the stores hold. The data that is checked afterwards must not change shortly before, or
-    // the log would supply it instead.
+    // All nodes are restarted before the checks, so that they serve what is on their disks. The workloads stop well
+    // before that. Otherwise the nodes would rebuild the data from the Raft log, and hide any error in the stores.
     if many_topics.is_some() {
         with_timeout("a long topic is shortened", topics::evict_in_blocks(&mut run.client)).await;
     }
@@ -109,7 +109,7 @@ impl Run {
             others.push(("a guest gets a ticket", limits::fill(client.fork(), testbed).await));
         }
         if scenario.has(Feature::Presence) {
-            // Old releases let users leave when their node stops.
+            // In old releases, users lose their presence when their node stops, so that isn't checked.
             let residents_stay = !scenario.has_old_release;
             users = Some(Users::start(client.fork(), testbed, residents_stay).await);
         }
@@ -168,7 +168,8 @@ impl Run {
             worker.request_stop();
         }
         let ends = self.load.stop(&mut history).await;
-        // An ephemeral node may have been killed during the planned stop of a voter.
+        // Attempts at ephemeral nodes don't count, because such a node may have been killed during the planned stop of
+        // a voter.
         history.unanswered.retain(|attempt| client.context.nodes.contains(&attempt.node));
 
         if let Some(webhook) = &testbed.webhook {

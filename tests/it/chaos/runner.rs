@@ -19,10 +19,10 @@ use super::testbed::Testbed;
 use super::violation::Violation;
 use super::{fixed, logs, print_progress, run};
 
-/// How long a search normally starts new scenarios.
+/// For how long a search keeps starting new scenarios.
 const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
 
-/// How long a search starts new scenarios while a coverage point is still missing.
+/// Like [`SEARCH_TIME`], if a coverage point hasn't been reached by then.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(20 * 60);
 
 /// The timeout of a scenario. One with 24,000 topics takes six minutes on a small share of a core.
@@ -167,8 +167,8 @@ impl Totals {
         Some((self.begun.len(), scenario))
     }
 
-    /// Chooses the first new scenario that can reach the missing coverage point with the fewest tries so far. Left to
-    /// chance, some points would take dozens of scenarios.
+    /// Picks the missing coverage point that has had the fewest tries, and returns the first new scenario that can
+    /// reach it. Left to chance, some points would take dozens of scenarios.
     fn choose(&self, first_seed: u64) -> Option<Scenario> {
         let tries =
             |point: &CoveragePoint| self.begun.iter().filter(|scenario| point.is_reachable_in(scenario)).count();

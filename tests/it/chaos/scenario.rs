@@ -18,8 +18,8 @@ pub(super) const MIB: u64 = 1024 * KIB;
 /// The arguments that shorten the lifetime of idempotency keys, for [`Feature::ShortKeys`].
 const SHORT_KEYS: [&str; 4] = ["--key-max-age", "2s", "--key-max-count", "2000"];
 
-/// The choices for the number of extra topics. Beyond 2,048 topics, patterns are resolved by recent activity. From
-/// 20,000 topics on, expiry is paced.
+/// The choices for the number of extra topics. They exceed two thresholds at which a node changes its algorithm: beyond
+/// 2,048 topics it matches patterns only against recently active ones, and from 20,000 on it spreads expiry over time.
 const EXTRA_TOPICS: [usize; 6] = [0, 0, 0, 5000, 5000, 24_000];
 
 /// This disk size is enough for the largest number of topics.
@@ -89,7 +89,8 @@ pub(super) enum Feature {
     Patterns,
     Batches,
     MultiTopicBatches,
-    /// Enough subscribers of one topic for a write group.
+    /// One topic has so many subscribers that a node serves them as a write group, in which one task writes to all
+    /// streams.
     PopularTopic,
     /// Topics are deleted, expire, or end because their writer has abandoned them.
     Churn,
@@ -173,13 +174,13 @@ impl Scenario {
         let rng = &mut Rng::with_seed(seed);
         let mut features: BTreeSet<Feature> = random_subset(rng, &Feature::ALL).into_iter().collect();
 
-        // This choice depends on the seed's value and takes no random draw. Other seeds therefore keep their scenarios,
-        // and a seed with tiny limits is easy to pick.
+        // This choice uses the seed's value instead of the random generator. It therefore doesn't shift the later
+        // random choices, and a seed with tiny limits is easy to pick.
         let tiny_limits = seed % 4 == 1;
         if tiny_limits {
             features.extend([Feature::Presence, Feature::Revocations]);
         }
-        // The invariants of these two features rely on keys that outlast a fault.
+        // The checks of these two features need idempotency keys that live longer than a fault lasts.
         if features.contains(&Feature::Hub) || features.contains(&Feature::StreamedResponses) {
             features.remove(&Feature::ShortKeys);
         }
@@ -242,7 +243,8 @@ impl Scenario {
             scenario.phases.push(FaultPhase::draw_disk_watermark(rng, scenario.nodes));
         }
 
-        // These choices depend on the seed's value and take no random draw, which leaves the fixed scenarios unchanged.
+        // These choices use the seed's value instead of the random generator, so they don't shift the random choices of
+        // the fixed scenarios.
         scenario.ephemerals = matches!(seed % 6, 0 | 5) && scenario.nodes > 1 && scenario.extra_topics == 0;
         if seed % 5 == 2 && scenario.nodes > 1 && scenario.extra_topics == 0 {
             scenario.round_trip = Some(DISTANT_ROUND_TRIP);

@@ -1,5 +1,5 @@
-//! A fault: thousands of small topics, on disks that another program fills to their watermark. Removing those topics
-//! must free enough space for publishes to resume.
+//! A fault: the disks hold thousands of small topics, and another program fills them to their watermark, the free space
+//! at which publishes are refused. Removing the topics must free enough space for publishes to resume.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! Stall reporting: if an activity makes no progress for 30 s, a finding must name it, and no node may report
-//! "Healthy".
+//! Checks that stalls are reported: if an activity makes no progress for 30 s, a finding (a health warning) must name
+//! it, and no node may report "Healthy".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,11 +17,12 @@ use super::worker::Worker;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Stalls are measured in samples, so that a delay of the test itself is not blamed on the nodes.
+/// After this many polls of the nodes' health, a stall must be reported. Polls are counted instead of seconds, so that
+/// a delay of the test itself is not blamed on the nodes.
 const STALL_SAMPLES: u32 = 30;
 pub(super) const STALL_LIMIT: Duration = SAMPLE_INTERVAL.saturating_mul(STALL_SAMPLES);
 
-/// The findings that explain why nothing is written, and so explain any stall.
+/// The findings that mean that the cluster can't write at all. Each of them explains any stall.
 const OUTAGES: [&str; 5] = ["no_quorum", "no_leader", "publishes_refused", "disk_full", "disk_stalled"];
 
 /// Something that must keep making progress.
@@ -44,7 +45,7 @@ pub(super) struct ProgressTracker(Arc<Mutex<BTreeMap<Activity, Stall>>>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Stall {
     all: u32,
-    /// The latest consecutive samples in which no finding explained the stall.
+    /// For how many polls in a row no finding has explained the stall.
     unexplained: u32,
 }
 
@@ -78,7 +79,7 @@ impl ProgressTracker {
         self.lock().entry(activity).and_modify(|stall| *stall = Stall::default());
     }
 
-    /// Whether the activity has stalled long enough to have been evaluated.
+    /// Whether the activity has stalled for so long that the check for a matching finding has run.
     pub(super) fn is_stalled(&self, activity: Activity) -> bool {
         self.lock().get(&activity).is_some_and(|stall| stall.all > STALL_SAMPLES)
     }

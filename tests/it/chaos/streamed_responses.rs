@@ -44,7 +44,7 @@ async fn write(client: &mut WorkloadClient, topic: &str, chunks: &[String]) {
 
 /// Reads the chunks, and resumes until the stream ends cleanly or reports that the rest is lost.
 async fn read(mut client: WorkloadClient, topic: &str) -> Vec<String> {
-    // Over HTTP/1.0, a broken connection looks like the end.
+    // This needs at least HTTP/1.1, because over HTTP/1.0 a broken connection looks like the end of the response.
     client.protocol = client.protocol.max(Protocol::Http11);
     let mut source = EventSource::new(client, &format!("/topics/{topic}/sse?format=raw"));
     let mut chunks = Vec::new();

@@ -18,7 +18,8 @@ use super::violation::Violation;
 use super::worker::Worker;
 use crate::support::cluster::{self, Event};
 
-/// The number of subscribers of a popular topic. It is enough for a write group on at least one node.
+/// The number of subscribers of a popular topic. It is enough for at least one node to serve them as a write group, in
+/// which one task writes to all streams.
 const POPULAR_SUBSCRIBERS: usize = 24;
 
 /// A slow subscriber pauses after reading this many bytes, for a time that it draws once from the list below.
@@ -34,7 +35,8 @@ const STALL_SECONDS: [u64; 4] = [1, 2, 6, 28];
 /// How long a subscriber stays away before it resumes.
 const ABSENCE_MS: [u64; 4] = [0, 0, 200, 2000];
 
-/// No event says that a gap covers the last message. So a subscriber reconnects if nothing follows a gap for this long.
+/// A subscriber reconnects if nothing follows a gap event for this long. The gap may cover the last message, which the
+/// subscriber would otherwise wait for forever.
 const QUIET_AFTER_GAP: Duration = Duration::from_secs(1);
 
 pub(super) struct Subscribers {
@@ -69,7 +71,7 @@ impl Subscribers {
         let all = topics.all();
         let ends = watch::Sender::new(None);
 
-        // A selection is the start of a stream's path, with the topics that it selects.
+        // Each selection is a pair: the beginning of a stream's URL path, and the topics that this stream receives.
         let single_topic = |topic: &String| (format!("/topics/{topic}/sse?"), vec![topic.clone()]);
         let path_of_all = if scenario.has(Feature::Patterns) {
             format!("/sse?match={}&", topics::PATTERN)

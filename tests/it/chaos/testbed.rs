@@ -31,7 +31,7 @@ use crate::support::ext4::{Ext4, PowerSwitch};
 pub(super) const NODES_MAX: usize = 5;
 
 pub(super) struct Testbed {
-    /// This field is dropped first, because its nodes use the others.
+    /// This field is dropped first, because its nodes use the disks and servers in the other fields.
     pub(super) cluster: Cluster,
     pub(super) scenario: Arc<Scenario>,
     pub(super) program: PathBuf,
@@ -217,7 +217,7 @@ impl Testbed {
                 nodes.insert(node.url().to_owned(), StoredState { topics, digest: digest.clone() });
             }
 
-            // A write whose outcome was unknown may have arrived meanwhile, from the socket of a node that was cut off.
+            // A write with an unknown outcome may have been committed meanwhile, if a partition had delayed it.
             self.wait_until_caught_up().await;
             let first = self.cluster.url(0);
             if self.stored(first, topics).await == nodes[first].topics {

@@ -82,7 +82,8 @@ pub(super) async fn create(client: &mut WorkloadClient, name: &str, retention: O
     client.retry_until_status(&request, &[200, 201]).await;
 }
 
-/// Lowers the limit of a topic by thousands of messages, which nodes then evict by the sums of whole blocks.
+/// Lowers the retention limit of a topic by thousands of messages. Nodes evict that many messages in whole blocks,
+/// which is a different code path from evicting one at a time.
 pub(super) async fn evict_in_blocks(client: &mut WorkloadClient) {
     // The size of a message includes its empty headers.
     const MESSAGE_BYTES: usize = "1{}".len();

@@ -23,7 +23,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     let seed = numbers("REPL_CHAOS_SEED").pop().unwrap_or(1);
     print_progress(&format!("seed {seed}: from {} to {}", old.display(), this_build().display()));
 
-    // Every feature that this test uses is at least as old as the webhook.
+    // A build that has the webhook also has all other features that this test uses.
     let has_newer_features = help(&old, &[]).contains("--webhook-url");
     let newer = [
         Feature::MultiTopicBatches,
@@ -50,7 +50,8 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
 
     let mut testbed = Testbed::new(scenario, &old).await;
     testbed.start_nodes().await;
-    // This makes the builds exchange the newest entries and snapshots that both can read.
+    // Raising the data format makes the old and the new build exchange the newest kinds of entries and snapshots that
+    // both can read.
     if help(&old, &["cluster"]).contains("upgrade-format") {
         testbed.cluster.nodes[0].admin(&["upgrade-format"]).await;
     }

@@ -51,9 +51,10 @@ pub(super) enum Violation {
     BadWebhookRequest(String),
     /// The webhook keeps posting messages of a topic that was deleted.
     PostedAfterDeletion { topic: String },
-    /// A receiver that always responded promptly missed rows of a topic with the default retention.
+    /// The webhook missed outbox rows of a topic with the default retention, although its receiver always responded
+    /// promptly.
     RowsOutranWebhook,
-    /// Without any fault, a row was delayed by the rows of a topic that keeps one message.
+    /// Without any fault, an outbox row was delayed by earlier rows for a topic that keeps one message.
     LateRow,
     /// The published rows are not the committed rows, each once and in order. The fields show the first difference.
     WrongRow { expected: Option<u64>, found: Option<u64> },
@@ -77,7 +78,7 @@ pub(super) enum Violation {
     SlowRepair { node: usize },
     /// A node uses more descriptors, disk space or memory than before the load, or still reports a finding.
     NotQuiescent { node: usize, what: String },
-    /// A node keeps a damaged store that it has set aside, and no finding reports it.
+    /// A node has kept a damaged store for inspection, and no health warning reports it.
     UnreportedSetAsideStore { node: usize },
 }
 

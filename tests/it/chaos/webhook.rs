@@ -1,4 +1,4 @@
-//! Workload: the webhook. This is how its receiver responds, and what the requests must satisfy.
+//! Workload: the webhook. This file defines how the receiver responds, and checks the requests that it gets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,14 +32,15 @@ const REFUSED_ONE_IN: usize = 5;
 /// The most messages that a size-limited receiver accepts in one request.
 const LIMITED_MESSAGES_MAX: usize = 30;
 
-/// Once the same request has been refused this often for its size, the limit is lifted so that the scenario can
+/// Once the receiver has refused the same request this often for its size, it lifts its limit so that the scenario can
 /// continue.
 const REPEATS_MAX: usize = 4;
 
-/// One request may be in flight when its topic is deleted, and one from a former leader may arrive late.
+/// How many requests may contain messages of a topic after its deletion. One may be in flight at that moment, and one
+/// from a former leader may arrive late.
 const POSTS_AFTER_DELETION_MAX: usize = 2;
 
-/// A node that keeps running is polled for its findings within this time after a gap.
+/// Within this time after a gap, the test polls the sender's health at least once, unless the sender stops.
 const FINDING_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Webhook {
@@ -134,7 +135,8 @@ impl Webhook {
         let all = BTreeSet::from_iter(topics.all());
         let mut seen = Vec::new();
         let mut last = 0;
-        // An old leader may post beside the new one. A gap lasts until the next message of its topic from the same sender.
+        // A former leader may still post while the new one does, so gaps are tracked for each sender. A gap in a topic
+        // stays open until the same sender posts that topic's next message.
         let mut gaps = BTreeMap::<SocketAddr, BTreeSet<String>>::new();
         for Delivery { connection, body: Body { messages, gap }, .. } in acknowledged(&deliveries) {
             let missing = gaps.entry(*connection).or_default();
@@ -185,8 +187,8 @@ impl Webhook {
 
         let was_fast =
             scenario.receiver == ReceiverMode::Fast && scenario.faults().all(|fault| fault != Fault::ReceiverDown);
-        // After a leader change, only a topic that keeps less than one request may have a gap. The bulk topic keeps
-        // more.
+        // With a fast receiver, a change of leader may cause a gap only in a topic that retains fewer messages than one
+        // request holds. The bulk topic retains more.
         if was_fast && gaps().any(|gap| gap.topics.contains(BULK_TOPIC)) {
             self.recorder.report(Violation::RowsOutranWebhook);
         }
@@ -226,7 +228,7 @@ impl Responder {
             self.recorder.report(Violation::BadWebhookRequest(format!("{id}: {what}")));
         }
 
-        // Each new leader begins with a whole batch.
+        // A new leader starts again with full-size batches, so the earlier refusals don't count against it.
         if self.sender.replace(request.connection) != Some(request.connection) {
             self.too_large.clear();
         }
@@ -257,8 +259,8 @@ impl Responder {
     }
 }
 
-/// Whether a sender reported a gap and then kept running. A finding disappears with its node, which may be killed before
-/// it is polled.
+/// Whether a node reported a gap and then kept running. Only such a node must be seen with the health warning: a killed
+/// node's warnings may vanish before the test polls them.
 fn has_gap_from_surviving_sender(deliveries: &[Delivery]) -> bool {
     let last: BTreeMap<_, _> = deliveries.iter().map(|delivery| (delivery.connection, delivery.at)).collect();
     acknowledged(deliveries).any(|delivery| {

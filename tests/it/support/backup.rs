@@ -45,7 +45,8 @@ pub(crate) fn without_epoch(messages: &[Message]) -> Vec<Message> {
     messages.iter().map(strip).collect()
 }
 
-/// Asserts that a stream gets a gap and then messages, when it resumes in a new cluster after a message of the old one.
+/// Asserts that a client that resumes in a new cluster with a cursor of the old one gets a gap event, and then
+/// messages.
 pub(crate) async fn assert_resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Message) {
     let subscription = Subscription::new([url], &format!("/topics/{topic}/sse")).after(&last.id);
     let subscriber = Subscriber::start(client, subscription);

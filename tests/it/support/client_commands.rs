@@ -33,7 +33,8 @@ pub(crate) async fn run_with_input(mut command: Command, input: &str) -> (Option
     (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
-/// Waits until all messages are older than a slow round trip, because `repl sub` may print younger ones as new.
+/// Waits until all messages are at least 1.5 s old. If its request is slow, `repl sub` may print a message from just
+/// before its launch as new.
 pub(crate) async fn wait_until_messages_are_old(cluster: &Cluster) {
     let recent = async || cluster.client.get(cluster.url(0), "/sse?match=**&after=1500ms&wait=0s").await.expect(200);
     wait_until("no message is recent", async || (!recent().await.text.contains("createdAt")).then_some(())).await;

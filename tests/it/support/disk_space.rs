@@ -18,7 +18,8 @@ impl Ext4 {
         }
     }
 
-    /// Keeps the free space at `bytes`, which must be below the watermark, until the node has purged its log.
+    /// Keeps the free space at `bytes` until the node has purged its Raft log to make room. `bytes` must be below the
+    /// watermark, the free space at which the node starts to refuse publishes.
     pub(crate) async fn hold_until_log_is_purged(&self, client: &Client, node: &str, bytes: u64) {
         wait_until("the log holds nothing", async || {
             let log_bytes = client.metric(node, "repl_log_disk_bytes").await?;
@@ -39,7 +40,8 @@ impl Ext4 {
     }
 }
 
-/// Fills a disk, including the space that the first node then frees by deleting its ballast file.
+/// Fills a disk completely. The first node reacts by deleting its ballast, a file that reserves space for this case, so
+/// that space is filled too.
 pub(crate) async fn fill(disk: &Ext4, cluster: &Cluster) {
     let ballast = cluster.nodes[0].data_dir().join("ballast");
     wait_until("the ballast is there", async || ballast.exists().then_some(())).await;

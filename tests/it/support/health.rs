@@ -1,4 +1,4 @@
-//! Waits for the health findings that a node reports.
+//! Waits for the findings (health warnings) that a node reports.
 
 use serde_json::Value;
 

@@ -25,7 +25,8 @@ pub(crate) async fn filled(size: usize) -> (Cluster, [Vec<Message>; 2]) {
         save_backup(&cluster, last).await;
     }
 
-    // The node logs a purge before it is durable, but deletes the oldest log segment only afterwards.
+    // The node reports a purge before it is durable, so this waits for the deletion of the oldest log segment, which
+    // comes afterwards.
     let oldest = cluster.nodes[last].data_dir().join("log/0000000000000001.seg");
     wait_until("the log is purged", async || (!oldest.exists()).then_some(())).await;
 
@@ -40,7 +41,8 @@ pub(crate) fn segments(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     entries.map(|entry| entry.expect("an entry").path()).filter(|path| holds_messages(path)).collect()
 }
 
-/// Whether a segment holds messages and idempotency keys. The other segments hold metadata rows, and have a copy.
+/// Whether a segment holds messages and idempotency keys. Only the other segments, which hold metadata, have a `.copy`
+/// file.
 pub(crate) fn holds_messages(segment: &Path) -> bool {
     !segment.with_extension("copy").exists()
 }

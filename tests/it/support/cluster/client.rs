@@ -100,7 +100,8 @@ pub(crate) struct Member {
     pub(crate) peer_addr: String,
 }
 
-/// Raises the limit to its maximum. Some tests open over a thousand connections, and all tests share one process.
+/// Raises this process's limit on open files to its maximum. Some tests open over a thousand connections, and all tests
+/// share one process.
 fn raise_open_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("up to the hard limit");
@@ -216,7 +217,8 @@ impl Client {
         with_timeout("a status other than 503 or 504", response).await
     }
 
-    /// Requests a stream until it is refused. A node that can't decide yet returns 200 and closes the stream.
+    /// Requests a stream until it gets an error status. A node that can't yet tell whether to allow the stream returns
+    /// 200 and closes it.
     pub(crate) async fn wait_until_refused(&self, node: &str, path: &str) -> Response {
         let what = format!("{node} refuses {path}");
         wait_until(&what, async || Some(self.get(node, path).await).filter(|response| response.status != 200)).await

@@ -1,7 +1,11 @@
 /* Replaces fsync and fdatasync, by LD_PRELOAD, to simulate a disk that ignores them or fails.
  *
- * While the file that FSYNC_MODE names begins with "s", they are skipped; with "f", they fail; with "h", they hang;
- * with "d", they are delayed by the milliseconds that follow; with "k", the call whose number follows kills the process. */
+ * The variable FSYNC_MODE names a file, whose first character selects what each call does:
+ *   s        It is skipped.
+ *   f        It fails.
+ *   h        It hangs.
+ *   dNUMBER  It is delayed by this many milliseconds.
+ *   kNUMBER  The call with this number kills the process. */
 
 #include <errno.h>
 #include <fcntl.h>

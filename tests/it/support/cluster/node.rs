@@ -225,7 +225,7 @@ impl Node {
         let is_stopped = |task: PathBuf| {
             // A thread may have exited since the directory was listed.
             let Ok(stat) = fs::read_to_string(task.join("stat")) else { return true };
-            // The state follows the name, which is in parentheses.
+            // In `/proc`, the thread's state follows its name in parentheses. T is stopped, and D is waiting for I/O.
             matches!(stat.rsplit_once(") ").map(|(_, rest)| &rest[..1]), Some("T" | "D"))
         };
 

@@ -140,8 +140,8 @@ impl Subscriber {
         assert_eq!(self.ids(), ids);
     }
 
-    /// Counts the streams that have delivered an event. This excludes those that a node closes at once, as in an
-    /// election.
+    /// Counts the streams that have delivered an event. This leaves out streams that a node closed at once, as it does
+    /// during an election.
     pub(crate) fn streams(&self) -> usize {
         self.seen().windows(2).filter(|pair| matches!(pair, [Observation::Opened, Observation::Event(_)])).count()
     }

@@ -1,6 +1,6 @@
 /* Replaces clock_gettime, by LD_PRELOAD, to simulate a wall clock that is wrong.
  *
- * It is ahead by as many seconds as the file says that CLOCK_AHEAD names, or behind if the number is negative. */
+ * The variable CLOCK_AHEAD names a file with the number of seconds by which the clock is ahead. It may be negative. */
 
 #include <fcntl.h>
 #include <stdlib.h>
