@@ -10,11 +10,12 @@ pub(crate) enum Audience {
     /// All subscribers read one topic.
     #[default]
     Everyone,
-    /// Each subscriber reads the topic with its number, and [`Self::SHARED_TOPICS`] others that stay silent.
+    /// Each subscriber reads a topic of its own, and [`Self::SHARED_TOPICS`] shared topics that get no messages.
     OneUser,
 }
 
-/// The messages for one topic, when publishers take turns and go through the topics in order.
+/// Which of each publisher's messages go to one topic. Requests are assigned round-robin, both to publishers and to
+/// topics.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
     /// For each publisher, the number of its first message to the topic, if it ever sends one.
@@ -46,7 +47,8 @@ impl Share {
     /// Numbers a message among those that its publisher sent to this topic. Returns `None` if it is for another topic.
     #[inline]
     pub(crate) fn renumber(&self, tag: SequenceTag) -> Option<SequenceTag> {
-        // This shortcut avoids a division for each delivery of a saturated fan-out.
+        // If each publisher always uses the same topic, the numbers don't change. This shortcut saves a division for
+        // each delivery.
         if self.period == 1 {
             return self.first.get(tag.publisher)?.map(|_| tag);
         }

@@ -51,7 +51,8 @@ const TIME: &str = r#","t":"#;
 const TEXT: &str = r#","p":""#;
 const END: &str = r#""}"#;
 
-/// The number of offsets at which a text may start. It far exceeds the 32 KiB window in which gzip finds repetitions.
+/// The number of offsets in `texts` at which a value's text may start. It far exceeds the 32 KiB window in which gzip
+/// finds repetitions, so values don't compress unrealistically well.
 const TEXT_STARTS: usize = 1024 * 1024;
 
 impl PayloadCodec {

@@ -11,12 +11,12 @@ use tokio::sync::mpsc::{self, UnboundedReceiver};
 use super::message::Clock;
 use super::window::Window;
 
-/// What a publisher waits for before its next message, besides the last response.
+/// What a publisher waits for before its next message, besides the response to its previous one.
 #[derive(Clone, Debug)]
 pub(crate) enum Pace {
     /// The publisher waits for nothing else.
     ClosedLoop,
-    /// A free slot in the window of undelivered messages.
+    /// The publisher waits for a free slot in the window of undelivered messages.
     Window(Arc<Window>),
     /// A fixed rate in messages per second, over all publishers.
     ///

@@ -27,7 +27,7 @@ const STREAMS_PER_ADDRESS: usize = 10_000;
 /// The descriptors that are reserved for everything but streams: publishers, libraries and files.
 const OTHER_FILES: u64 = 400;
 
-/// The largest sampling interval. Only sampled messages are checked for corruption and latency.
+/// The largest sampling interval: a stream checks at least one in this many messages for corruption and latency.
 const SAMPLE_MAX: usize = 64;
 
 /// How long the subscribers wait for the last messages.
@@ -57,7 +57,8 @@ struct Shared {
     clock: Clock,
     /// Limits the messages that are sent but not yet delivered.
     window: Arc<Window>,
-    /// The sampling interval. The streams' samples are staggered, so that each message is sampled on some stream.
+    /// Each stream checks one in this many messages. The streams start at different offsets, so that some stream checks
+    /// each message.
     sample: u64,
     measuring: AtomicBool,
     reads: AtomicU64,

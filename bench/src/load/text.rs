@@ -1,4 +1,5 @@
-//! Text for messages that compresses about as well as what people write: common words, the first ones most often.
+//! Generates message text that compresses about as well as what people write. It consists of common words, some of
+//! which are much more frequent than others.
 
 const WORDS: &str = "the i you to a and it is that of in we for this on have be are with not can but so do was just if \
     what at my will me like your they think know get about all one there up out now no yes how when should would from \

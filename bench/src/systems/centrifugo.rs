@@ -58,7 +58,8 @@ pub(super) async fn start_with_redis(
     let file = dir.join(format!("{number}.toml"));
     let [certificate, key] = write_identity(dir)?;
 
-    // The heartbeat is all that `repl` does for an idle stream. If it is slowed, Centrifugo's timers are slowed alike.
+    // For an idle stream, `repl` only sends heartbeats. If a run makes those less frequent, Centrifugo's periodic work
+    // is slowed by the same factor, to keep the comparison fair.
     let slowed = |default: usize| format!("{}s", default.max(default * keep_alive_seconds / Fleet::KEEP_ALIVE_SECONDS));
     let values = [
         ("port", &*address.port().to_string()),
@@ -84,8 +85,8 @@ async fn run(setup: &Setup, file: &Path, address: SocketAddr) -> Result<Server> 
     Ok(server)
 }
 
-/// Returns the endpoints of a channel with history. Centrifugo's events have no id, so streams always recover what
-/// followed the first message.
+/// Returns the endpoints of a channel with history. Centrifugo's events have no id to resume from, so each stream asks
+/// for everything after the channel's first message.
 pub(super) fn history_endpoints(clients: Clients, address: SocketAddr) -> (PublishEndpoint, SubscribeEndpoint) {
     endpoints(clients, address, "missed:", &json!({ "recover": true, "offset": 1 }))
 }

@@ -26,7 +26,7 @@ pub(crate) struct CpuLimit {
 
 struct Limiter {
     pid: u32,
-    /// A pidfd of the process. Unlike the id, it can't come to mean another process.
+    /// A pidfd of the process. Unlike a process id, it is never reused for another process.
     process: OwnedFd,
     quota: Duration,
     lifted: Receiver<Infallible>,
@@ -41,7 +41,8 @@ impl CpuLimit {
         let limiter = Limiter { pid, process, quota: PERIOD.mul_f64(cores), lifted };
 
         thread::Builder::new().name("cpu-limit".to_owned()).spawn(move || {
-            // On Linux, this applies to one thread. Without the permission, the load may delay the pauses.
+            // Raise this thread's priority, so that it pauses the process on time. Without the permission to do so, the
+            // pauses may come late under load.
             let _ = setpriority_process(None, HIGHEST_PRIORITY);
             // The limiter fails when the process has ended, which needs no handling.
             let _ = limiter.run(times);

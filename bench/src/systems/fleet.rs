@@ -1,4 +1,5 @@
-//! Nodes that are killed, stopped and started one by one: of `repl`, or of Centrifugo with Redis. They may be behind a proxy.
+//! A group of `repl` nodes, or of Centrifugo nodes with Redis, that can be killed, stopped and started one by one. The
+//! nodes may be behind a proxy.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -107,7 +108,8 @@ impl Fleet {
         }
     }
 
-    /// The metrics of each running node of `repl`. It retries, because a full node of 0.4.0 closes new connections.
+    /// Fetches the metrics of each running node of `repl`. It retries, because in 0.4.0 a node at its connection limit
+    /// closes new connections.
     pub(crate) async fn counters(&self) -> Result<Vec<Counters>> {
         let Nodes::Repl(cluster) = &self.nodes else { return Ok(Vec::new()) };
         let deadline = Instant::now() + METRICS_TIMEOUT;
@@ -127,7 +129,7 @@ impl Fleet {
         }
     }
 
-    /// Starts a stopped node, and waits until the next one may be stopped.
+    /// Starts a stopped node, and waits until it is ready, so that a rolling restart can go on to the next node.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<()> {
         match &mut self.nodes {
             Nodes::Repl(cluster) => {

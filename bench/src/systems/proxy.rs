@@ -20,7 +20,7 @@ const EXAMPLE_NODES: [&str; 3] = ["127.0.0.1:7375", "127.0.0.1:7385", "127.0.0.1
 const PRODUCTION_GUIDE: &str = "production.md";
 const PRODUCTION_NODES: [&str; 3] = ["10.0.0.1:7375", "10.0.0.2:7375", "10.0.0.3:7375"];
 
-/// A stream takes two of nginx's connections, and a user has two streams during a recheck.
+/// A stream takes two of nginx's connections. A user briefly has two streams when a node asks them to reconnect.
 const NGINX_CONNECTIONS_PER_USER: usize = 4;
 const NGINX_CONNECTIONS_FOR_BACKEND: usize = 4_096;
 
@@ -71,7 +71,7 @@ impl Proxy {
             ProxyKind::Caddy => (&["run", "--adapter", "caddyfile", "--config"], format!("{{\nadmin off\n}}\n{block}")),
         };
 
-        // The handshakes of a proxy would take the core away from the nodes.
+        // A proxy with TLS is not pinned to the nodes' core, because its handshakes would starve them.
         let pinned_core = if has_tls { None } else { setup.pinned_core };
         let mut command = Setup { pinned_core, ..setup.clone() }.program(self.kind.name())?;
         command.args(arguments).arg(write(dir, "proxy.conf", &text)?).current_dir(dir);

@@ -305,7 +305,7 @@ impl Cluster {
         self.stream_endpoint(format!("/topics/{name}:0/sse"), &[format!("{name}:0")])
     }
 
-    /// Where the audience of the `bench` topics subscribes.
+    /// Where the benchmark's subscribers connect to read the `bench` topics.
     pub(super) fn audience_endpoint(&self) -> SubscribeEndpoint {
         let topics = self.clients.topics("bench:", "shared:");
         match self.clients.audience {

@@ -27,7 +27,7 @@ pub(crate) struct RunningSystem {
     pub(crate) publish_endpoint: PublishEndpoint,
     /// Where to subscribe, or `None` if the system has no push subscriptions.
     pub(crate) subscribe_endpoint: Option<SubscribeEndpoint>,
-    /// The `repl` cluster that the system is, or uses.
+    /// The `repl` cluster, if the system is `repl` or is built on it.
     pub(crate) cluster: Option<Cluster>,
     servers: Vec<Server>,
     profiler_markers: bool,

@@ -72,8 +72,8 @@ impl Setup {
         self.find(name).map(|program| self.command(&program)).with_context(|| format!("{name} is not installed"))
     }
 
-    /// Builds a command. It is pinned before it starts, so that the program's runtime sizes its thread pool for one
-    /// core.
+    /// Builds a command that runs a program on the pinned core, if there is one. The program is pinned before it
+    /// starts, so that it sizes its thread pool for one core.
     pub(super) fn command(&self, program: &Path) -> Command {
         let Some(core) = self.pinned_core else { return Command::new(program) };
         let mut command = Command::new("taskset");

@@ -68,7 +68,8 @@ pub(super) fn serve(mut device: File, image: &File, mut completion_time: impl Fn
             }
             // These expect no reply.
             FORGET | INTERRUPT => continue,
-            // For FSYNC, this makes all flushes succeed at once, as on a volume without a volatile cache.
+            // After ENOSYS for FSYNC, the kernel lets all flushes succeed at once, as on a volume without a volatile
+            // cache.
             _ => Err(Errno::NOSYS),
         };
         replies.send(Chunk { due, bytes: reply(id, result) }).map_err(io::Error::other)?;

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 const MIB: u32 = 1024 * 1024;
 
-/// An idle volume saves up this much of its rate.
+/// An idle volume accumulates credit for at most this long, and can spend it in a burst.
 const BURST: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

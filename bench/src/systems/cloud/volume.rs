@@ -37,7 +37,7 @@ const READ_AHEAD_SECTORS: &str = "256";
 pub(crate) struct Volume {
     dir: PathBuf,
     server: Child,
-    /// The counter of a loop device includes its earlier uses.
+    /// The device's count of written bytes when it was mounted. A loop device keeps its count from earlier uses.
     written_bytes_at_mount: u64,
 }
 
@@ -77,7 +77,7 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // Waiting closes the server's input first.
+        // `wait` first closes the server's standard input, which makes it unmount the volume and exit.
         let _ = self.server.wait();
     }
 }
@@ -112,7 +112,7 @@ pub(crate) fn serve(disk: Disk, dir: &Path) -> Result<()> {
 struct Mount<'a>(&'a Path);
 
 impl<'a> Mount<'a> {
-    /// Also returns the device on which the requests for `file` arrive.
+    /// Mounts a FUSE file system at `file`. Returns the mount, and the device on which the kernel's requests arrive.
     fn fuse(file: &'a Path) -> Result<(Self, File)> {
         File::create(file)?;
         let device = File::options().read(true).write(true).open("/dev/fuse").context("can't open /dev/fuse")?;
@@ -128,7 +128,7 @@ impl<'a> Mount<'a> {
         fs::create_dir(dir)?;
         let device = run(Command::new("losetup").args(["--find", "--show", "--direct-io=on"]).arg(image))?;
         let mounted = run(Command::new("mount").args(["--types=ext4", &device]).arg(dir)).map(|_| Self(dir));
-        // If the device is mounted, this takes effect when it is unmounted.
+        // The kernel defers detaching a mounted device until it is unmounted, so no later cleanup is needed.
         run(Command::new("losetup").args(["--detach", &device]))?;
 
         let mount = mounted?;
@@ -162,7 +162,7 @@ fn evict(path: &Path) -> io::Result<()> {
         Ok(())
     };
     match evicted {
-        // The node deletes files meanwhile.
+        // The running node may have deleted the file meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         evicted => evicted,
     }
