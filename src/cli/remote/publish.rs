@@ -126,8 +126,9 @@ pub(super) fn command() -> Command {
             option(
                 "output",
                 "FORMAT",
-                "`text` prints the message's id, or nothing with --lines or --jsonl. `json` prints each \
-                 published message in full",
+                "`text` prints the message's id, or nothing with --lines, --jsonl or --sse. `json` prints the message \
+                 in full, or with those options only each message's `id`, `seq` and `repeated`, and its `topic` if \
+                 there is no TOPIC",
             )
             .default_value("text")
             .value_parser(["text", "json"]),
@@ -272,7 +273,7 @@ pub(super) async fn publish(
     atomic: Atomic,
 ) -> anyhow::Result<Vec<Value>> {
     let lines: Vec<_> = batch.iter().map(|(_, text)| text.as_str()).collect();
-    client.send_batch(route, &lines, atomic).await.map_err(|error| {
+    client.send_batch(route, &lines, atomic).await.map_err(|mut error| {
         let is_to_many = route == MANY_TOPICS_ROUTE;
         if is_to_many && matches!(&error, ClientError::Problem { code, .. } if code == "route-not-found") {
             let server = client.server();
@@ -286,6 +287,8 @@ pub(super) async fn publish(
         let first = if error.is_foreign() && atomic == Atomic::No { batch.first() } else { None };
         let line = error.line().and_then(|line| batch.get(line.checked_sub(1)?)).or(first);
         let Some((number, text)) = line else { return anyhow!(error) };
+        invalid::advise_on_plain_json(&mut error, text);
+
         let topic = match topic_of(text) {
             Some(topic) if is_to_many => format!(" to {topic}"),
             _ => String::new(),

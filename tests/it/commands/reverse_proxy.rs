@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
 
 use crate::support::client_commands::{repl, run, run_with_input, wait_until_messages_are_old};
-use crate::support::cluster::{Client, Cluster, serve, slow_link_to, wait_until, with_timeout};
+use crate::support::cluster::{self, Client, Cluster, serve, wait_until, with_timeout};
 use crate::support::program::{Running, run_command};
 
 const BODY_BYTES_MAX: usize = 10_000;
@@ -49,7 +49,7 @@ impl Proxy {
     /// As [`Self::start`], behind a link of 80 ms.
     async fn start_far_away(cluster: &Cluster) -> (Arc<Self>, String) {
         let (proxy, address) = Self::start(cluster, false).await;
-        (proxy, slow_link_to(address).await)
+        (proxy, cluster::Proxy::slow(&address).await.address)
     }
 }
 
@@ -143,7 +143,7 @@ async fn pub_sends_smaller_batches_to_a_proxy_that_limits_bodies() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn sub_names_a_proxy_that_buffers() {
+async fn sub_detects_a_proxy_that_buffers_and_says_so() {
     let cluster = Cluster::of(1).await;
     let (_, address) = Proxy::start(&cluster, true).await;
     let output = run_command(repl(&address, &["sub", "a"])).await;
@@ -200,7 +200,7 @@ async fn sub_gets_what_is_published_before_its_stream_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tail_that_is_read_once_keeps_its_length_when_its_stream_is_interrupted() {
+async fn sub_with_tail_prints_exactly_the_last_messages_even_if_its_stream_is_interrupted() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     for topic in ["a", "b"] {
         cluster.client.publish_all(cluster.url(0), topic, 1..=4).await;

@@ -19,7 +19,6 @@ struct Site {
     cluster: Cluster,
     url: String,
     admin: Client,
-    _proxy: Proxy,
     _secret: NamedTempFile,
 }
 
@@ -73,7 +72,7 @@ impl Site {
         let cluster = Cluster::with(size, &arguments).await;
         let proxy = Proxy::round_robin(cluster.urls().iter().map(|url| url.replace("http://", "")).collect()).await;
         let (url, admin) = (format!("http://{}", proxy.address), Client::with(None, Some(&admin_token())));
-        Self { cluster, url, admin, _proxy: proxy, _secret: secret }
+        Self { cluster, url, admin, _secret: secret }
     }
 
     /// Returns the message's id once all nodes have it.
@@ -369,7 +368,7 @@ async fn an_update_that_no_hub_selector_matches_is_reported_as_unmatched() {
 }
 
 #[tokio::test]
-async fn without_a_history_open_streams_still_tell_what_they_have_sent() {
+async fn with_user_history_disabled_open_streams_still_report_what_they_have_sent() {
     let site = Site::start(1, &["--user-history-bytes=0", "--checkpoint-interval=100ms"]).await;
     // Enough for a write group.
     let mut streams = Vec::new();

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 const MIB: u32 = 1024 * 1024;
 
-/// An idle volume saves up this much of its rate.
+/// An idle volume accumulates credit for at most this long, and can spend it in a burst.
 const BURST: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_wait_in_order_for_the_stricter_limit() {
+    fn volume_requests_complete_in_order_and_are_delayed_by_the_iops_or_the_bandwidth_limit() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let limits = Limits { iops: 100, bytes_per_second: 1_000, latency: Duration::from_millis(1) };
