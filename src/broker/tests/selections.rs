@@ -27,7 +27,7 @@ fn a_topic_created_later_is_found_by_name_and_by_pattern() {
 }
 
 #[test]
-fn a_later_pattern_finds_existing_topics() {
+fn a_new_subscription_by_pattern_gets_messages_of_topics_that_already_exist() {
     let mut fixture = Fixture::new();
     let mut early = fixture.subscribe_and_drain("a:*");
     fixture.publish(&["a:1", "b:1"]);

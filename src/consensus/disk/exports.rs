@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn followers_share_an_export_until_the_last_one_has_given_up() {
+    async fn followers_share_one_snapshot_which_is_dropped_when_the_last_transfer_is_abandoned() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("an empty store");
         let applied = Some(LogId { leader_id: 1.into(), index: 7 });

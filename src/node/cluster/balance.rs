@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_that_are_up_are_offered_once_each() {
+    fn a_new_stream_is_directed_only_to_nodes_that_are_up() {
         let mut nodes = nodes(&[(1, 2, 0.1), (2, 2, 0.2), (3, 2, 0.3)]);
         nodes.extend([NodeState::Suspect, NodeState::Down, NodeState::Draining].map(|state| node(9, state)));
         let mut offered: Vec<u64> = rank_for_new_stream(nodes).iter().map(|node| node.id.get()).collect();

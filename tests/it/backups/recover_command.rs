@@ -174,7 +174,7 @@ async fn a_restore_or_a_recovery_by_root_leaves_all_files_to_the_owner_of_the_di
 }
 
 #[tokio::test]
-async fn damage_before_the_checkpoint_is_reported_and_costs_neither_a_message_nor_the_epoch() {
+async fn a_damaged_log_entry_before_the_checkpoint_is_reported_and_all_messages_keep_their_ids() {
     let (mut cluster, orders) = with_orders(1).await;
     cluster.nodes[0].kill();
     damage_entry(&cluster.nodes[0], "order 1");

@@ -224,7 +224,7 @@ fn an_acknowledgement_from_an_isolated_node_is_detected() {
     );
     check_tampered(isolate("two", 35, 55), &[]);
 
-    // Attempts that began before the partition or ended after it don't count.
+    // An ack is no anomaly if its publish began before the partition, or ended after it.
     check_tampered(isolate("one", 40, 51), &[]);
 }
 

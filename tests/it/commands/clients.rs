@@ -175,7 +175,7 @@ async fn streaming_commands_retry_until_the_retry_timeout() {
 }
 
 #[tokio::test]
-async fn pub_sub_and_topic_work_together() {
+async fn the_pub_sub_and_topic_commands_work_together() {
     let cluster = Cluster::of(1).await;
     let execute = async |args: &[&str]| run(repl(cluster.url(0), args)).await;
     let pipe = async |args: &[&str], input: &str| run_with_input(repl(cluster.url(0), args), input).await;

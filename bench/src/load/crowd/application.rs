@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until};
 use super::lock;
 use crate::meter::counts::to_f64;
 
-/// The lifetime of the claims in a response, as in the manual's example.
+/// How long a node may cache the application's answer about a session. The manual's auth route uses the same value.
 const CLAIMS_LIFE_SECONDS: i64 = 300;
 
 #[derive(Debug)]
