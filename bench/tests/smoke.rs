@@ -355,6 +355,19 @@ fn the_stress_mode_serves_all_clients_after_each_disturbance() {
 }
 
 #[test]
+fn a_drawn_situation_with_tls_sessions_and_a_room_checks_every_session() {
+    let row = &rows("stress --seed 5001 --scale-down 100 --patience 120")[0];
+    let workload = &row["workload"];
+    assert!(
+        workload["tls"].is_string() && workload["application"].is_object() && workload["has_room"] == true,
+        "{row}"
+    );
+
+    assert_eq!((count(&row["new_users"], "without_stream"), count(row, "unchecked_sessions")), (0, 0), "{row}");
+    assert_positive(row, &["delivered"]);
+}
+
+#[test]
 fn no_publish_is_faster_than_the_round_trip_between_nodes() {
     let row = &rows("distance --rtt 20 --rate 20 --publishers 2 --seconds 0.2")[0];
     for ack in ["leader_ack", "follower_ack"] {

@@ -1,6 +1,7 @@
 //! The backend of a crowd. It publishes at fixed rates, whatever the responses, and repeats each request until a node
 //! acknowledges it.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,8 +14,10 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
+use super::protocol::publish_batch;
 use super::topics::{Payload, Topics};
 use super::{Protocol, Route, lock};
+use crate::meter::counts::to_f64;
 use crate::wire::{Call, Link};
 
 /// The number of connections to each node. Together they have room for several seconds of messages.
@@ -74,24 +77,28 @@ impl Backend {
         })
     }
 
-    /// Starts publishing `user_rate` messages a second to single users, and `group_rate` to groups.
-    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, user_rate: f64, group_rate: f64) {
+    /// Starts publishing `user_rate` messages a second to single users, and `group_rate` to groups. Each request
+    /// for single users has the messages of `user_batch` of them.
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, user_rate: f64, user_batch: usize, group_rate: f64) {
         let Topics { users, groups, .. } = self.topics;
-        for (first, count, rate) in [(0, users, user_rate), (users, groups, group_rate)] {
+        for (first, count, rate, batch) in
+            [(0, users, user_rate, user_batch.min(users)), (users, groups, group_rate, 1)]
+        {
             let backend = Arc::clone(self);
             runtime.spawn(async move {
-                let mut times = interval(Duration::from_secs_f64(1.0 / rate));
-                for step in (0_usize..).step_by(STRIDE) {
+                let mut times = interval(Duration::from_secs_f64(to_f64(batch as u64) / rate));
+                let mut topics = (0_usize..).step_by(STRIDE).map(|step| first + step % count);
+                loop {
                     let due = times.tick().await;
 
-                    // The message is counted before the check. After a stop, a count of zero thus means that none
+                    // The request is counted before the check. After a stop, a count of zero thus means that none
                     // follows.
                     backend.unacknowledged.fetch_add(1, Ordering::SeqCst);
                     if backend.is_stopped.load(Ordering::SeqCst) {
                         backend.unacknowledged.fetch_sub(1, Ordering::SeqCst);
                         return;
                     }
-                    tokio::spawn(Arc::clone(&backend).publish(first + step % count, due));
+                    tokio::spawn(Arc::clone(&backend).publish(topics.by_ref().take(batch).collect(), due));
                 }
             });
         }
@@ -138,12 +145,24 @@ impl Backend {
         serde_json::from_slice(&body).with_context(|| format!("unexpected response to {}", call.path))
     }
 
-    async fn publish(self: Arc<Self>, topic: usize, due: Instant) {
-        let mut published = self.published.get(topic).expect("each topic has a count").lock().await;
-        let call = self.protocol.publish(self.topics, &Payload::new(topic, *published + 1, due.elapsed()));
+    /// Publishes one message to each topic. The topics are locked in order, so that requests can't deadlock.
+    async fn publish(self: Arc<Self>, topics: BTreeSet<usize>, due: Instant) {
+        let mut counts = Vec::new();
+        let mut payloads = Vec::new();
+        for topic in topics {
+            let published = self.published.get(topic).expect("each topic has a count").lock().await;
+            payloads.push(Payload::new(topic, *published + 1, due.elapsed()));
+            counts.push(published);
+        }
+
+        let call = match payloads.as_slice() {
+            [payload] => self.protocol.publish(self.topics, payload),
+            payloads => publish_batch(self.topics, payloads),
+        };
         self.send(&call, |refusal| lock(&self.refusals).push(refusal)).await;
-        *published += 1;
-        drop(published);
+        for mut published in counts {
+            *published += 1;
+        }
 
         lock(&self.acks).push(Ack { due, at: Instant::now() });
         self.unacknowledged.fetch_sub(1, Ordering::SeqCst);

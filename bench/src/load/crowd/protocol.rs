@@ -133,6 +133,16 @@ impl Protocol {
     }
 }
 
+/// Builds a publish to several topics that is safe to repeat. It is only for `repl`.
+pub(super) fn publish_batch(topics: Topics, payloads: &[Payload]) -> Call {
+    let line = |payload: &Payload| {
+        let message =
+            json!({ "topic": topics.name(payload.topic), "value": payload, "key": payload.number.to_string() });
+        message.to_string() + "\n"
+    };
+    Call::post("/messages", "application/x-ndjson", payloads.iter().map(line).collect::<String>())
+}
+
 impl Position {
     /// Builds the request for a user's stream that resumes at this position.
     pub(super) fn request(&self, topics: Topics, page: Page) -> Call {

@@ -129,7 +129,7 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn start_backend(&self) {
-        self.backend.start(self.backend_threads.handle(), self.options.rate, self.options.group_rate);
+        self.backend.start(self.backend_threads.handle(), self.options.rate, 1, self.options.group_rate);
     }
 
     /// The phase in which the first users come online.

@@ -82,7 +82,7 @@ impl<'a> Run<'a> {
         }
 
         let backend_threads = LoadRuntime::start("backend")?;
-        backend.start(backend_threads.handle(), workload.user_rate, workload.broadcast_rate);
+        backend.start(backend_threads.handle(), workload.user_rate, workload.user_batch, workload.broadcast_rate);
         Ok(Self {
             options,
             workload,

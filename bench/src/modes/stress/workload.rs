@@ -11,7 +11,12 @@ use crate::meter::counts::to_f64;
 use crate::wire::KeyType;
 
 /// The highest drawn rate of messages to single users, per core of the node. It keeps a slow core about half busy.
-const USER_MESSAGES_PER_CORE: f64 = 3_000.0;
+const USER_MESSAGES_PER_CORE: f64 = 800.0;
+
+/// The same rate if each request has [`USER_BATCH`] messages.
+const BATCHED_USER_MESSAGES_PER_CORE: f64 = 5_000.0;
+
+const USER_BATCH: usize = 50;
 
 /// The highest drawn rate of deliveries from the shared topic, per core of the node.
 const BROADCAST_DELIVERIES_PER_CORE: f64 = 180_000.0;
@@ -52,6 +57,8 @@ pub(super) struct Workload {
     pub(super) guests: usize,
     /// Messages per second to single users.
     pub(super) user_rate: f64,
+    /// How many of those messages share a request.
+    pub(super) user_batch: usize,
     /// Messages per second to the topic that everybody reads.
     pub(super) broadcast_rate: f64,
     /// Whether that topic is a [room](crate::load::crowd::Topics::has_room).
@@ -88,6 +95,7 @@ impl Scenario {
             arrival_seconds: 0.0,
             guests: 0,
             user_rate: 10.0,
+            user_batch: 1,
             broadcast_rate: 1.0,
             has_room: false,
             application: None,
@@ -125,7 +133,6 @@ impl Workload {
         // The rates follow the CPU limit, so that the node keeps up until the disturbance.
         let loaded_cores = pick(random, &[0.1, 0.5, 1.0]) * cores.unwrap_or(1.0).min(LOADED_CORES_MAX);
         let (personal_share, shared_share) = pick(random, &[(1.0, 0.0), (0.0, 1.0), (0.5, 0.5)]);
-        let user_rate = personal_share * loaded_cores * USER_MESSAGES_PER_CORE;
         let broadcast_rate = shared_share * loaded_cores * BROADCAST_DELIVERIES_PER_CORE / to_f64(connected_users);
 
         let application = random.bool().then(|| Capacity {
@@ -139,17 +146,24 @@ impl Workload {
             (pick(random, &[300, 1_000, 3_000]), 0)
         };
 
+        let (arrival_seconds, has_room) = (pick(random, &[1.0, 3.0]), random.bool());
+        let is_batched = personal_share > 0.0 && random.bool();
+        let (user_batch, rate_per_core) =
+            if is_batched { (USER_BATCH, BATCHED_USER_MESSAGES_PER_CORE) } else { (1, USER_MESSAGES_PER_CORE) };
+        let user_rate = personal_share * loaded_cores * rate_per_core;
+
         Self {
             disturbance,
             cores,
             tls,
             connected_users: usize::try_from(connected_users).expect("a small number"),
             new_users,
-            arrival_seconds: pick(random, &[1.0, 3.0]),
+            arrival_seconds,
             guests,
             user_rate: user_rate.round().max(IDLE_RATE),
+            user_batch,
             broadcast_rate: broadcast_rate.round().max(IDLE_RATE),
-            has_room: random.bool(),
+            has_room,
             application,
         }
     }
@@ -176,10 +190,11 @@ impl fmt::Display for Workload {
         }
 
         let shared_topic = if self.has_room { "a room" } else { "all" };
-        write!(
-            f,
-            "{connected_users} users; {user_rate} messages/s to single users, {broadcast_rate} to {shared_topic}; "
-        )?;
+        write!(f, "{connected_users} users; {user_rate} messages/s to single users")?;
+        if self.user_batch > 1 {
+            write!(f, " in batches of {}", self.user_batch)?;
+        }
+        write!(f, ", {broadcast_rate} to {shared_topic}; ")?;
         write!(f, "{new_users} new users in {arrival_seconds} s")?;
 
         if let Some(application) = self.application {
