@@ -50,8 +50,6 @@ pub(super) struct AdaptiveLimit {
     congestion_signs: u32,
     decreased_at: Instant,
     last_latency: Duration,
-    /// How many calls in a row have failed, or had a noticeable queueing delay.
-    delayed_calls: u32,
     /// The lowest recent latency of calls that identify a user. It is kept apart, as other responses may be much
     /// faster.
     fastest_identification: Baseline,
@@ -75,7 +73,6 @@ impl AdaptiveLimit {
             congestion_signs: 0,
             decreased_at: now,
             last_latency: Duration::ZERO,
-            delayed_calls: 0,
             fastest_identification: Baseline::new(now),
             fastest_response: Baseline::new(now),
         }
@@ -90,22 +87,12 @@ impl AdaptiveLimit {
         self.calls < CALLS_INITIAL && self.last_latency >= RESPONSE_TIMEOUT
     }
 
-    /// Whether the application has queued the last calls, even if too briefly to lower the limit.
-    pub(super) fn is_queueing(&self) -> bool {
-        self.delayed_calls >= SIGNS_MAX
-    }
-
     /// Adjusts the limit at the end of a call. `demand` is the number of running and queued calls.
     pub(super) fn record(&mut self, started: Instant, now: Instant, outcome: Outcome, demand: usize) {
         let latency = now - started;
         self.last_latency = latency;
         let baseline = self.update_baselines(outcome, latency, now);
         let delay = latency.saturating_sub(baseline);
-
-        // The threshold for a delay grows with the baseline latency. A slow application's latency varies by more than
-        // `DELAY_NEGLIGIBLE` even when it queues no calls, so a fixed threshold would mistake that for queueing.
-        let is_delayed = outcome == Outcome::Failed || delay > DELAY_NEGLIGIBLE.max(baseline / 2);
-        self.delayed_calls = if is_delayed { self.delayed_calls.saturating_add(1) } else { 0 };
 
         if outcome != Outcome::Failed && delay <= DELAY_MAX {
             self.timely_responses += 1;
@@ -125,8 +112,9 @@ impl AdaptiveLimit {
             }
         }
 
-        // Keep the limit close to the demand, because a limit that is never reached is not known to be safe.
-        self.calls = self.calls.clamp(CALLS_MIN, (2 * demand).clamp(CALLS_INITIAL, CALLS_MAX));
+        // Keep the limit close to the demand, because a limit that is never reached is not known to be safe. Deferred
+        // checks use only half of the limit, so twice the demand would leave them no room to grow.
+        self.calls = self.calls.clamp(CALLS_MIN, (4 * demand).clamp(CALLS_INITIAL, CALLS_MAX));
     }
 
     /// Records a call's latency, and returns the baseline to compare it with.

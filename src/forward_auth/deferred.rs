@@ -3,7 +3,8 @@
 //! Such a check needs a new request, since only a response can carry the application's `Set-Cookie`. The streams
 //! therefore take turns to reconnect, and only while the application has capacity to spare. A turn can't reserve a
 //! permit, because its request comes later, and perhaps to another node. The rate of turns adapts instead: it rises
-//! slowly enough for the first calls to reveal a queue, and falls while there is one.
+//! slowly enough for the first calls to reveal a queue, and falls while they occupy more than half of the
+//! [adaptive limit](super::concurrency).
 
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ impl DeferredChecks {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::{Cell, RefCell};
+
     use futures_util::future::join_all;
     use tokio::sync::Semaphore;
     use tokio::task::unconstrained;
@@ -75,29 +78,39 @@ mod tests {
     async fn deferred_checks_use_spare_capacity_and_keep_the_queue_of_the_application_short() {
         const GUESTS: u32 = 1_000;
 
-        for (workers, service_ms, seconds_max) in [(2, 400, 400), (4, 100, 50), (4, 20, 30), (100, 300, 60)] {
-            let service_time = Duration::from_millis(service_ms);
+        for (workers, service_ms, mean_delay_ms_max, seconds_max) in [
+            (2, 400..=400, 600, 250),
+            (4, 100..=100, 200, 50),
+            (4, 20..=20, 20, 30),
+            (100, 300..=300, 20, 40),
+            // This application is idle, although the times of its calls vary more than a queue would make them.
+            (200, 40..=480, 20, 40),
+        ] {
+            let random = RefCell::new(fastrand::Rng::with_seed(1));
+            let demand = Cell::new(0);
             let workers = Semaphore::new(workers);
             let permits = Permits::new();
             let checks = DeferredChecks::new();
             let queueing_delay_of_check = async || {
-                checks.wait_for_turn(|| permits.allows_deferred_call()).await;
+                checks.wait_for_turn(|| permits.has_spare()).await;
                 sleep(RECONNECT_TIME).await;
 
                 let arrived = Instant::now();
+                demand.set(demand.get() + 1);
                 let permit = permits.acquire_or_shed(true).await.expect("no check is skipped again");
                 let _worker = workers.acquire().await;
                 let delay = arrived.elapsed();
+                let service_time = Duration::from_millis(random.borrow_mut().u64(service_ms.clone()));
                 sleep(service_time).await;
-                permit.record(Outcome::Answered, 1);
+                permit.record(Outcome::Answered, demand.replace(demand.get() - 1));
                 delay
             };
 
             let began = Instant::now();
             let delays = unconstrained(join_all((0..GUESTS).map(|_| queueing_delay_of_check()))).await;
             let mean_delay = delays.iter().sum::<Duration>() / GUESTS;
-            assert!(mean_delay < service_time, "{service_ms} ms: {mean_delay:?}");
-            assert!(began.elapsed().as_secs() < seconds_max, "{service_ms} ms: {:?}", began.elapsed());
+            assert!(mean_delay.as_millis() <= mean_delay_ms_max, "{service_ms:?} ms: {mean_delay:?}");
+            assert!(began.elapsed().as_secs() < seconds_max, "{service_ms:?} ms: {:?}", began.elapsed());
         }
     }
 }

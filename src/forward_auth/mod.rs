@@ -279,7 +279,7 @@ impl ForwardAuth {
     /// Waits until a stream whose session check was skipped under overload may [reconnect](deferred) to be checked.
     /// Clients that are still waiting for a stream have priority.
     pub(crate) async fn wait_for_spare_call(&self, are_clients_waiting: impl Fn() -> bool) {
-        self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.allows_deferred_call()).await;
+        self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.has_spare()).await;
     }
 
     pub(crate) fn errors(&self) -> Errors {

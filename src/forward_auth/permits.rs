@@ -64,12 +64,6 @@ impl Permits {
         self.all.has_spare() && self.adaptive.has_spare()
     }
 
-    /// Whether another call would delay neither other calls nor the application's own pages.
-    pub(super) fn allows_deferred_call(&self) -> bool {
-        // If no call is running, only a new one can show that the application's queue has drained.
-        self.all.is_unused() || (self.has_spare() && !self.limit.lock().is_queueing())
-    }
-
     /// Waits for a permit. Returns `None` if the call is shed.
     pub(super) async fn acquire_or_shed(&self, will_retry: bool) -> Option<Permit<'_>> {
         if self.all.has_free() && self.adaptive.has_free() {

@@ -34,10 +34,6 @@ impl Pool {
         self.free.available_permits() > 0
     }
 
-    pub(super) fn is_unused(&self) -> bool {
-        self.free.available_permits() >= self.state.lock().slots
-    }
-
     /// Whether at most half of the slots are in use.
     pub(super) fn has_spare(&self) -> bool {
         2 * self.free.available_permits() >= self.state.lock().slots
