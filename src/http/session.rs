@@ -146,6 +146,13 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     // The call is boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 
+    if let Some(overload) = overload
+        && is_fresh
+        && user.is_ok()
+    {
+        overload.unchecked_streams.record_session_check();
+    }
+
     let context = parts.extensions.get::<Arc<SessionContext>>();
     if let Some(context) = context {
         context.cookies.lock().extend(cookies);

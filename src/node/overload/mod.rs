@@ -22,6 +22,7 @@ mod rounds;
 mod service_rate;
 #[cfg(test)]
 mod tests;
+mod unchecked_streams;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,6 +35,9 @@ use tracing::warn;
 use self::queue::AdmissionQueue;
 pub(crate) use self::queue::CpuPermit;
 use self::rounds::{RecentRounds, Round};
+pub(crate) use self::unchecked_streams::UncheckedStreamGuard;
+use self::unchecked_streams::UncheckedStreams;
+use crate::broker::DeliveryCounts;
 use crate::control::report::HealthReport;
 use crate::control::timing::{RETURN_LONG, RETURN_SHORT, return_time_after};
 use crate::platform::process_cpu_time;
@@ -82,6 +86,7 @@ pub(crate) struct Overload {
     stream_threads: u32,
     handshakes: AdmissionQueue,
     streams: AdmissionQueue,
+    pub(crate) unchecked_streams: UncheckedStreams,
     state: Mutex<State>,
 }
 
@@ -113,6 +118,7 @@ impl Overload {
             stream_threads,
             handshakes: AdmissionQueue::new(CPU_BURST),
             streams: AdmissionQueue::new(CPU_BURST),
+            unchecked_streams: UncheckedStreams::default(),
             state: state.into(),
         }
     }
@@ -183,11 +189,12 @@ impl Overload {
     /// Returns a report in which only the fields about waiting clients are set.
     pub(super) fn report(&self) -> HealthReport {
         let now = Instant::now();
+        let unchecked_wait = self.unchecked_streams.longest_wait();
         let state = self.state.lock();
         HealthReport {
             overloaded: now < state.overloaded_until,
             expects_clients: now < state.clients_expected_until,
-            longest_user_wait: state.user_wait_starts.values().next().map(|since| now - *since),
+            longest_user_wait: state.user_wait_starts.values().next().map(|since| now - *since).max(unchecked_wait),
             ..HealthReport::default()
         }
     }

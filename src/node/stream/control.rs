@@ -12,7 +12,7 @@ use crate::control::isolation::{Evacuation, StreamAction};
 use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
 use crate::node::migration::{MigrationScope, StreamMigration};
-use crate::state::{Gap, Machine, Missed};
+use crate::state::{Gap, Missed};
 
 /// The most reported gaps that a stream remembers in order not to repeat them. Beyond that, it may report a gap twice.
 const REMEMBERED_GAPS_MAX: usize = 512;
@@ -262,11 +262,6 @@ impl Stream {
 
     /// Whether this stream makes its user a presence member, or appears among the Mercure hub's active subscriptions.
     pub(super) fn is_presence_member(&self) -> bool {
-        (self.presence.is_some() || self.hub().is_some()) && self.has_presence_topic()
-    }
-
-    fn has_presence_topic(&self) -> bool {
-        let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
-        self.node.inner.consensus.replica().read(has_presence)
+        (self.presence.is_some() || self.hub().is_some()) && self.node.names_presence_topic(&self.selection)
     }
 }

@@ -204,7 +204,10 @@ impl Node {
         let recheck = if presence.is_some() {
             recheck_interval.map(Recheck::after)
         } else {
-            skipped_session_check.map(Recheck::for_skipped_session_check)
+            skipped_session_check.map(|check| {
+                let guard = self.names_presence_topic(&selection).then(|| self.overload().unchecked_streams.track());
+                Recheck::for_skipped_session_check(check, guard)
+            })
         };
 
         let known_versions = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
@@ -262,6 +265,10 @@ impl Node {
         if self.inner.settings.new_topics.inboxes && !self.knows_topic(&inbox) && self.readiness().is_ok() {
             let _ = self.ensure_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
         }
+    }
+
+    fn names_presence_topic(&self, selection: &Selection) -> bool {
+        self.inner.consensus.replica().read(|machine| selection.topics.iter().any(|topic| machine.has_presence(topic)))
     }
 
     /// Subscribing by name makes a user present; subscribing by pattern doesn't.

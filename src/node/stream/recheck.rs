@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::{EndState, Stream};
 use crate::broker::frame::{self, Control};
 use crate::domain::TopicName;
+use crate::node::overload::UncheckedStreamGuard;
 
 /// The most time that a client gets at a recheck to open its next stream before the current one is closed.
 const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(10);
@@ -55,16 +56,23 @@ pub(super) struct Recheck {
     /// When the client is asked to reconnect. `None` while a skipped session check waits for its turn.
     pub(super) due: Option<Instant>,
     skipped_session_check: Option<SkippedSessionCheck>,
+    /// Delays presence leaves, if the user of an unchecked stream may be a member.
+    _unchecked_stream: Option<UncheckedStreamGuard>,
 }
 
 impl Recheck {
     pub(super) fn after(interval: Duration) -> Self {
         let due = Instant::now() + interval.saturating_sub(reconnect_window(interval));
-        Self { interval, due: Some(due), skipped_session_check: None }
+        Self { interval, due: Some(due), skipped_session_check: None, _unchecked_stream: None }
     }
 
-    pub(super) fn for_skipped_session_check(check: SkippedSessionCheck) -> Self {
-        Self { interval: SESSION_CHECK_INTERVAL, due: None, skipped_session_check: Some(check) }
+    pub(super) fn for_skipped_session_check(check: SkippedSessionCheck, guard: Option<UncheckedStreamGuard>) -> Self {
+        Self {
+            interval: SESSION_CHECK_INTERVAL,
+            due: None,
+            skipped_session_check: Some(check),
+            _unchecked_stream: guard,
+        }
     }
 
     fn is_due(&self) -> bool {
@@ -155,7 +163,8 @@ mod tests {
     async fn a_deferred_session_check_waits_in_the_queue_and_is_cancelled_with_its_stream() {
         let hour = Duration::from_secs(3_600);
         let (mut queue_entry, turn) = oneshot::channel::<()>();
-        let mut recheck = Recheck::for_skipped_session_check(SkippedSessionCheck::due_after(async { _ = turn.await }));
+        let check = SkippedSessionCheck::due_after(async { _ = turn.await });
+        let mut recheck = Recheck::for_skipped_session_check(check, None);
         timeout(hour, wait_for_session_check(Some(&mut recheck))).await.expect_err("it has no turn");
         assert!(!recheck.is_due());
 

@@ -1,31 +1,48 @@
 //! A user whose session can't be checked gets public topics as a guest.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use reqwest::Method;
+use futures_util::future::{join_all, select_all};
+use reqwest::{Method, Response};
 
 use super::Site;
 use crate::support::cluster::wait_until;
 
 impl Site {
     async fn with_public_room() -> Self {
-        let site = Self::with(&["--presence", "public", "--anonymous-publish", "public"]).await;
+        let site =
+            Self::with(&["--presence", "public", "--presence-grace", "1s", "--anonymous-publish", "public"]).await;
         site.send(Method::POST, "/topics/public", &[]).await.expect(201);
         site
     }
 
-    /// Keeps a stream of the public room open, and counts the streams that are served. Never completes.
-    async fn open_page(&self, user: usize, served: &Cell<usize>) {
+    async fn open_room(&self, cookie: String) -> Response {
         let url = format!("{}/sse?topic=public", self.cluster.url(0));
+        let request = self.cluster.client.request(Method::GET, &url).header("cookie", cookie);
+        let stream = request.timeout(Duration::from_secs(600)).send().await.expect("a response");
+        assert!(stream.headers().contains_key("repl-time"), "a public topic is always served");
+        stream
+    }
+
+    /// Keeps a stream of the public room open, and calls `on_served` for each stream. Never completes.
+    async fn open_page(&self, user: usize, on_served: impl Fn()) {
         loop {
-            let request = self.cluster.client.request(Method::GET, &url).header("cookie", format!("session={user}"));
-            let mut stream = request.send().await.expect("a response");
-            assert!(stream.headers().contains_key("repl-time"), "a public topic is always served");
-            served.set(served.get() + 1);
+            let mut stream = self.open_room(format!("session={user}")).await;
+            on_served();
             while stream.chunk().await.expect("the stream ends cleanly").is_some() {}
         }
+    }
+
+    async fn room_members(&self) -> BTreeSet<usize> {
+        let presence = self.send(Method::GET, "/topics/public/presence", &[]).await.expect(200).json();
+        presence["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|member| member["id"].as_str()?.parse().ok())
+            .collect()
     }
 }
 
@@ -36,10 +53,7 @@ async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
     let held = site.hold_responses().await;
 
     let served = Cell::new(0);
-    let are_members = async || {
-        let presence = site.send(Method::GET, "/topics/public/presence", &[]).await.expect(200);
-        (presence.json()["count"] == USERS).then_some(())
-    };
+    let are_members = async || (site.room_members().await.len() == USERS).then_some(());
     let scenario = async {
         wait_until("a guest is served", async || (served.get() > 0).then_some(())).await;
         drop(held);
@@ -47,7 +61,52 @@ async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
     };
     tokio::select! {
         () = scenario => {}
-        _ = join_all((0..USERS).map(|user| site.open_page(user, &served))) => unreachable!("pages stay open"),
+        _ = join_all((0..USERS).map(|user| site.open_page(user, || served.update(|count| count + 1)))) => {
+            unreachable!("pages stay open")
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
+    const USERS: usize = 16;
+    let site = Site::with_public_room().await;
+    let mut first_streams = Vec::new();
+    for user in 0..USERS {
+        first_streams.push(site.open_room(format!("earlier-session={user}")).await);
+    }
+    wait_until("all users are members", async || (site.room_members().await.len() == USERS).then_some(())).await;
+
+    // Other sessions occupy all calls, so that the members' next checks are skipped.
+    let held = site.hold_responses().await;
+    let others = (0..100).map(|number| Box::pin(site.open_room(format!("session=other{number}"))));
+    drop(select_all(others).await);
+
+    let streams_by_user = RefCell::new([0; USERS]);
+    let users_with_streams =
+        |count| BTreeSet::from_iter((0..USERS).filter(|user| streams_by_user.borrow()[*user] >= count));
+    let scenario = async {
+        wait_until("all users are served", async || (users_with_streams(1).len() == USERS).then_some(())).await;
+        drop(held);
+        drop(first_streams);
+
+        // The checks take several times the grace period. One user's call may have been a probe that timed out.
+        let always_listed = RefCell::new(BTreeSet::from_iter(0..USERS));
+        wait_until("the users are checked", async || {
+            let members = site.room_members().await;
+            always_listed.borrow_mut().retain(|user| members.contains(user));
+            (users_with_streams(2).len() >= USERS - 1).then_some(())
+        })
+        .await;
+        assert!(always_listed.borrow().is_superset(&users_with_streams(2)), "{always_listed:?}");
+    };
+    let streams = &streams_by_user;
+    tokio::select! {
+        () = scenario => {}
+        _ = join_all((0..USERS).map(|user| site.open_page(user, move || streams.borrow_mut()[user] += 1))) => {
+            unreachable!("pages stay open")
+        }
     }
 }
 
