@@ -86,6 +86,7 @@ use self::timing::busy_leader::LateReplies;
 use self::timing::election_backoff::ElectionBackoff;
 pub(crate) use self::timing::log_clock::LogClock;
 use self::timing::runtime::RaftInstant;
+pub(crate) use self::timing::stalls::longest_recent_stall;
 use self::transport::latency::NetworkLatency;
 use self::transport::network::Network;
 pub use self::transport::peers::Peers;

@@ -14,7 +14,7 @@ use super::cluster::starting_members::StartingMemberWatcher;
 use super::overload::AdmissionStage;
 use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
-use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers};
+use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers, longest_recent_stall};
 use crate::domain::NodeId;
 
 impl Node {
@@ -150,10 +150,11 @@ async fn watch_leadership(
         let now = consensus.leadership();
         let node = consensus.node().get();
         let term = now.term;
+        let stall_ms = u64::try_from(longest_recent_stall().as_millis()).unwrap_or(u64::MAX);
         match now.leader {
-            Some(leader) if leader == consensus.node() => info!(node, term, "became leader"),
-            Some(leader) => info!(node, term, leader = leader.get(), "following"),
-            None => debug!(node, term, "no leader"),
+            Some(leader) if leader == consensus.node() => info!(node, term, stall_ms, "became leader"),
+            Some(leader) => info!(node, term, leader = leader.get(), stall_ms, "following"),
+            None => debug!(node, term, stall_ms, "no leader"),
         }
 
         if let Some(leader) = now.leader

@@ -4,3 +4,4 @@ pub(super) mod busy_leader;
 pub(super) mod election_backoff;
 pub(super) mod log_clock;
 pub(super) mod runtime;
+pub(super) mod stalls;

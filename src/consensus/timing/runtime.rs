@@ -19,6 +19,8 @@ use openraft::{AsyncRuntime, OptionalSend};
 use thiserror::Error;
 use tokio::time::{self, Instant};
 
+use super::stalls::STALLS;
+
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
 static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
 
@@ -220,7 +222,11 @@ impl AsyncRuntime for RaftRuntime {
         Box::pin(async move {
             loop {
                 let left = time_until(deadline);
-                time::sleep(scale_timeout(left).min(left.max(SLEEP_CHECK_INTERVAL))).await;
+                let sleep = time::sleep(scale_timeout(left).min(left.max(SLEEP_CHECK_INTERVAL)));
+                let due = sleep.deadline();
+                sleep.await;
+                STALLS.record_timer(due);
+
                 if time_until(deadline).is_zero() {
                     return;
                 }
