@@ -1,7 +1,7 @@
 //! Finds the patterns that match a name.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 
 use super::{Pattern, TopicName};
 
@@ -16,7 +16,7 @@ const SHAPES_MAX: usize = 512;
 /// A map from patterns to values, grouped by [`Shape`]. Among the patterns of one shape, at most one matches a name,
 /// and the name's levels give its key. Matching therefore costs one lookup per shape, however many patterns there are.
 #[derive(Debug)]
-pub(crate) struct PatternIndex<T>(BTreeMap<Shape, HashMap<String, T>>);
+pub(crate) struct PatternIndex<T>(BTreeMap<Shape, BTreeMap<String, T>>);
 
 /// The positions of a pattern's wildcards: `user:ada:*` and `team:red:*` have the same shape. Shapes sort by length.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,18 +94,18 @@ impl<T> PatternIndex<T> {
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
-        self.0.values().flat_map(HashMap::values)
+        self.0.values().flat_map(BTreeMap::values)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.values().map(HashMap::len).sum()
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn shapes_up_to_length(&self, length: usize) -> impl Iterator<Item = (&Shape, &HashMap<String, T>)> {
+    fn shapes_up_to_length(&self, length: usize) -> impl Iterator<Item = (&Shape, &BTreeMap<String, T>)> {
         self.0.iter().take_while(move |(shape, _)| shape.length <= length)
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the Mercure topic selectors that match a topic.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::selector::Literal;
 use super::{Selector, Topic};
@@ -16,7 +16,7 @@ pub(super) type FilterIds = BTreeSet<usize>;
 #[derive(Debug, Default)]
 pub(super) struct SelectorIndex {
     /// The selectors with their filters, keyed by the hash of a literal. Each bucket is sorted by selector.
-    buckets: HashMap<u64, Vec<(Selector, FilterIds)>>,
+    buckets: BTreeMap<u64, Vec<(Selector, FilterIds)>>,
     /// How many selectors are stored under a [`Literal::Prefix`] of each length. Finding all prefixes of a topic takes
     /// one lookup for each length in use.
     prefix_lengths: BTreeMap<usize, usize>,

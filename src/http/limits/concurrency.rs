@@ -1,24 +1,23 @@
 //! Concurrency limits per key, such as an IP address.
 
-use std::collections::HashMap;
-use std::hash::Hash;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A semaphore for each key. Keys without permits take no memory.
 #[derive(Debug)]
 pub(crate) struct ConcurrencyLimit<K> {
     max_per_key: usize,
-    acquired: Mutex<HashMap<K, usize>>,
+    acquired: Mutex<BTreeMap<K, usize>>,
 }
 
 /// A permit counts against its key's limit until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit<K: Eq + Hash> {
+pub(crate) struct Permit<K: Ord> {
     limit: Arc<ConcurrencyLimit<K>>,
     key: K,
 }
 
-impl<K: Clone + Eq + Hash> ConcurrencyLimit<K> {
+impl<K: Clone + Ord> ConcurrencyLimit<K> {
     pub(crate) fn new(max_per_key: usize) -> Arc<Self> {
         Arc::new(Self { max_per_key, acquired: Mutex::default() })
     }
@@ -41,7 +40,7 @@ impl<K: Clone + Eq + Hash> ConcurrencyLimit<K> {
     }
 }
 
-impl<K: Eq + Hash> Drop for Permit<K> {
+impl<K: Ord> Drop for Permit<K> {
     fn drop(&mut self) {
         let mut acquired = self.limit.acquired.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = acquired.get_mut(&self.key) {

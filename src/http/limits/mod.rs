@@ -23,7 +23,7 @@ pub(super) use crate::token_buckets::TokenBuckets;
 const PUBLISH_BURST_SECONDS: u32 = 10;
 
 /// Identifies the client that a limit applies to.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum RateLimitKey {
     /// The subject of a token, or the token's id if it has no subject.
     Subject(String),
