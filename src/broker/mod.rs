@@ -74,6 +74,7 @@ pub(crate) use frame::Encoding;
 pub use frame::PayloadFormat;
 pub use producer::Producer;
 pub use stats::BrokerStats;
+pub(crate) use stats::DeliveryCounts;
 pub use subscription::{Delivery, Subscription};
 #[cfg(test)]
 pub(crate) use write_group::SUBSCRIBERS_MIN;
@@ -223,9 +224,8 @@ impl Broker {
         self.inner.shared.counters.delivery_latency.clone()
     }
 
-    /// How many times a subscriber has been sent a batch, whatever its size.
-    pub(crate) fn delivered_batches(&self) -> u64 {
-        self.inner.shared.counters.delivered_batches()
+    pub(crate) fn delivery_counts(&self) -> DeliveryCounts {
+        self.inner.shared.counters.delivery_counts()
     }
 
     #[must_use]

@@ -28,6 +28,15 @@ pub struct BrokerStats {
     pub behind: u64,
 }
 
+/// Running totals of what subscribers have been sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DeliveryCounts {
+    /// How many times a subscriber has been sent a batch, whatever its size.
+    pub(crate) batches: u64,
+    /// How many messages have shared their batch with an earlier one, and thus needed no write of their own.
+    pub(crate) merged_messages: u64,
+}
+
 /// The counters behind [`BrokerStats`]. Nothing depends on their order, so all accesses are relaxed.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
@@ -39,6 +48,7 @@ pub(super) struct Counters {
     delivered_batches: AtomicU64,
     delivered_frames: AtomicU64,
     delivered_bytes: AtomicU64,
+    merged_messages: AtomicU64,
     times_fallen_behind: AtomicU64,
     pub(super) delivery_latency: DurationHistogram,
 }
@@ -68,14 +78,20 @@ impl Counters {
     pub(super) fn record_delivery(&self, batch: &BatchSlice, subscribers: u64) {
         if let Some(oldest_published_at) = batch.oldest_published_at {
             self.delivery_latency.record_many(Timestamp::now().since(oldest_published_at), subscribers);
+            if batch.frames > 1 {
+                self.merged_messages.fetch_add((batch.frames as u64 - 1) * subscribers, Ordering::Relaxed);
+            }
         }
         self.delivered_batches.fetch_add(subscribers, Ordering::Relaxed);
         self.delivered_frames.fetch_add(batch.frames as u64 * subscribers, Ordering::Relaxed);
         self.delivered_bytes.fetch_add(batch.chunk.as_ref().len() as u64 * subscribers, Ordering::Relaxed);
     }
 
-    pub(super) fn delivered_batches(&self) -> u64 {
-        self.delivered_batches.load(Ordering::Relaxed)
+    pub(super) fn delivery_counts(&self) -> DeliveryCounts {
+        DeliveryCounts {
+            batches: self.delivered_batches.load(Ordering::Relaxed),
+            merged_messages: self.merged_messages.load(Ordering::Relaxed),
+        }
     }
 
     pub(super) fn count_fell_behind(&self) {

@@ -74,7 +74,7 @@ impl Node {
             let _stream_threads = settings.fan_out.enter();
             let refills = |stage| {
                 let broker = inner.broker.clone();
-                inner.overload.clone().run_budget_refills(stage, move || broker.delivered_batches())
+                inner.overload.clone().run_budget_refills(stage, move || broker.delivery_counts())
             };
             tasks.spawn("handshake admission", refills(AdmissionStage::Handshake));
             tasks.spawn("stream admission", refills(AdmissionStage::OpenStream));

@@ -8,8 +8,9 @@
 //! - A delivery waits for only one refill's worth of new clients, however many there are: usually a few milliseconds.
 //! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
 //! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
-//! - Beside a busy topic, new clients get most of the CPU. Fan-out uses whatever is left, and loses no throughput in
-//!   longer rounds, because it then sends more messages with each write.
+//! - New clients may also [take turns with deliveries](RecentRounds::refill_beside_deliveries), as long as the measured
+//!   rounds stay short. Beside a topic that is too busy for short rounds anyway, they get most of the CPU: fan-out loses
+//!   no throughput in longer rounds, because it then sends more messages with each write.
 //! - A client is shed only before a stage. Handshakes are admitted no faster than their streams can be opened, so the
 //!   clients that must wait do so before the node has spent anything on them.
 //!
@@ -48,12 +49,6 @@ const CPU_REFILL_MIN: Duration = Duration::from_millis(1);
 
 /// The unused CPU time that an admission queue can save up. It covers ordinary traffic, which therefore never waits.
 const CPU_BURST: Duration = Duration::from_millis(5);
-
-/// The most CPU time that deliveries add to a refill, for each core that the process gets. It bounds their delay.
-const FAN_OUT_REFILL_PER_CORE_MAX: Duration = Duration::from_millis(100);
-
-/// A node with fewer cores gets the maximum for this many. It would otherwise shed even a few hundred new clients.
-const FAN_OUT_CORES_MIN: f64 = 0.25;
 
 /// How long a request for a stream may wait. Our clients give a node twice as long to respond.
 const STREAM_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -200,8 +195,12 @@ impl Overload {
     }
 
     /// Refills a stage's CPU budget once per round (one pass through the run queue). This must run on the stream
-    /// threads, and ends only when they shut down. `delivery_count` returns the running total of deliveries.
-    pub(super) async fn run_budget_refills(self: Arc<Self>, stage: AdmissionStage, delivery_count: impl Fn() -> u64) {
+    /// threads, and ends only when they shut down.
+    pub(super) async fn run_budget_refills(
+        self: Arc<Self>,
+        stage: AdmissionStage,
+        delivery_counts: impl Fn() -> DeliveryCounts,
+    ) {
         // A stopping node cancels this task, and then waits for its connections. Dropping this guard admits all queued
         // clients, so that they don't delay the shutdown.
         let _refilling = self.queue(stage).begin_refills();
@@ -211,25 +210,29 @@ impl Overload {
             self.queue(stage).needs_refill().await;
             let began = Instant::now();
             let cpu_time_before = process_cpu_time();
-            let deliveries_before = delivery_count();
+            let delivered_before = delivery_counts();
 
             // tokio prefers the tasks that a runtime's own threads wake. Refilling from another thread puts the admitted
             // clients at the end of the shared run queue, and this task behind them.
             let amount = self.refill_amount(stage, &rounds);
             let overload = Arc::clone(&self);
-            if task::spawn_blocking(move || overload.refill_and_admit(stage, amount)).await.is_err() {
+            let Ok(admitted) = task::spawn_blocking(move || overload.refill_and_admit(stage, amount)).await else {
                 return;
-            }
+            };
 
             // The admitted clients may still be in another run queue: the kernel's, if there are more threads than cores,
             // or that of Raft's threads, if their connections also carry publishes. Admitting more would flood it.
             let threads = rounds.usable_threads(self.stream_threads);
             let _ = timeout(OVERLOADED_AFTER_WAIT, self.queue(stage).wait_for_free_thread(threads)).await;
 
+            let delivered = delivery_counts();
+            let saturating = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
             rounds.record(Round {
                 elapsed: began.elapsed(),
                 cpu_time: process_cpu_time().saturating_sub(cpu_time_before),
-                deliveries: u32::try_from(delivery_count() - deliveries_before).unwrap_or(u32::MAX),
+                admitted,
+                deliveries: saturating(delivered.batches - delivered_before.batches),
+                merged_messages: saturating(delivered.merged_messages - delivered_before.merged_messages),
             });
         }
     }
@@ -246,25 +249,28 @@ impl Overload {
         Some(permit)
     }
 
-    fn refill_and_admit(&self, stage: AdmissionStage, amount: Duration) {
+    /// Returns the number of admitted clients.
+    fn refill_and_admit(&self, stage: AdmissionStage, amount: Duration) -> u32 {
         let queue = self.queue(stage);
         if queue.longest_wait() >= OVERLOADED_AFTER_WAIT {
             self.state.lock().record_overload(Duration::ZERO, RETURN_SHORT);
         }
-        queue.refill(amount);
+        queue.refill(amount)
     }
 
     /// The CPU time to add to a stage's budget: a share of what the whole process used during the last round, or more
-    /// beside a busy topic.
+    /// beside deliveries.
     fn refill_amount(&self, stage: AdmissionStage, rounds: &RecentRounds) -> Duration {
-        // Opening a stream causes more work later, such as its replay, which counts towards the round. Streams get a
-        // smaller share and maximum, so that a storm of them can't inflate its own budget.
+        // Opening a stream causes more work later, such as its replay, which counts towards the round. Streams therefore
+        // get a smaller share and maximum.
         let min = CPU_REFILL_MIN * rounds.usable_threads(self.stream_threads);
-        let stream_share = (rounds.last.cpu_time / 8).clamp(min, 10 * min);
-        let handshake_share = (rounds.last.cpu_time / 4).clamp(min, 100 * min);
+        let stream_share = (rounds.cpu_time_to_share() / 8).clamp(min, 10 * min);
+        let handshake_share = (rounds.cpu_time_to_share() / 4).clamp(min, 100 * min);
 
-        let for_streams = stream_share.max(refill_beside_fan_out(&self.streams, rounds));
-        let for_handshakes = handshake_share.max(refill_beside_fan_out(&self.handshakes, rounds));
+        let beside_deliveries =
+            |queue: &AdmissionQueue| rounds.refill_beside_deliveries(queue.cpu_seconds_per_client());
+        let for_streams = stream_share.max(beside_deliveries(&self.streams));
+        let for_handshakes = handshake_share.max(beside_deliveries(&self.handshakes));
 
         match stage {
             AdmissionStage::OpenStream => for_streams,
@@ -301,12 +307,6 @@ impl Overload {
             warn!("more clients are coming than this node can take at once, telling some to return later");
         }
     }
-}
-
-/// The refill that admits a new client for each delivery of the last round, as if they all took turns in the run queue.
-fn refill_beside_fan_out(queue: &AdmissionQueue, rounds: &RecentRounds) -> Duration {
-    let cpu_time = Duration::from_secs_f64(f64::from(rounds.last.deliveries) * queue.cpu_seconds_per_client());
-    cpu_time.min(FAN_OUT_REFILL_PER_CORE_MAX.mul_f64(rounds.cores.max(FAN_OUT_CORES_MIN)))
 }
 
 impl State {

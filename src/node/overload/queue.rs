@@ -111,8 +111,8 @@ impl AdmissionQueue {
         Some(self.permit(reserved_cpu_seconds, runnable))
     }
 
-    /// Adds CPU time to the budget, and admits the waiting clients that it covers.
-    pub(super) fn refill(&self, cpu_time: Duration) {
+    /// Adds CPU time to the budget, and admits the waiting clients that it covers. Returns their number.
+    pub(super) fn refill(&self, cpu_time: Duration) -> u32 {
         let added = cpu_time.as_secs_f64();
         let mut admitted = Vec::new();
 
@@ -126,10 +126,12 @@ impl AdmissionQueue {
         }
         drop(state);
 
+        let count = u32::try_from(admitted.len()).unwrap_or(u32::MAX);
         for (waiter, reserved_cpu_seconds) in admitted {
             // Sending fails if the client has just stopped waiting.
             let _ = waiter.admit.send((reserved_cpu_seconds, self.count_as_runnable()));
         }
+        count
     }
 
     /// Waits until fewer than `threads` admitted clients are running or waiting to run.

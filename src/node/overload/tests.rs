@@ -15,16 +15,25 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How much longer than its CPU time all work takes.
 const SLOWDOWN: u32 = 4;
 
+const SHARED_DELIVERY_COST: Duration = Duration::from_micros(25);
+const PERSONAL_MESSAGE_COST: Duration = Duration::from_micros(100);
+
 /// The load on a node.
 #[derive(Clone, Copy)]
 struct Load {
     stage: AdmissionStage,
     stream_threads: usize,
     step_cost: Duration,
+    /// The CPU time that each client causes after its stage, such as its replay. The budget doesn't count it.
+    follow_up_cost: Duration,
     /// The CPU time that other work needs in each round.
     other_work: Duration,
-    /// The number of deliveries in each round.
-    deliveries: u32,
+    /// The number of readers of a shared topic. Each gets at most one delivery in a round.
+    shared_readers: u32,
+    /// The messages per second to that topic.
+    shared_rate: u32,
+    /// The messages per second to personal topics. Each is a delivery of its own.
+    personal_rate: u32,
     clients: u32,
     /// The time over which the clients arrive.
     arrival_time: Duration,
@@ -37,8 +46,11 @@ impl Load {
             stage,
             stream_threads: 1,
             step_cost,
+            follow_up_cost: Duration::ZERO,
             other_work: Duration::ZERO,
-            deliveries: 0,
+            shared_readers: 0,
+            shared_rate: 0,
+            personal_rate: 0,
             clients: 10 * capacity(step_cost, duration),
             arrival_time: duration,
         }
@@ -50,8 +62,14 @@ struct Outcome {
     /// How long each admitted client had waited.
     waits: Vec<Duration>,
     shed: usize,
-    /// The most CPU time that new clients took in one round.
-    longest_round: Duration,
+    round_times: Vec<Duration>,
+}
+
+impl Outcome {
+    /// The longest round after the first few seconds, in which the node learns what a client costs.
+    fn longest_steady_round(&self) -> Duration {
+        self.round_times[self.round_times.len() / 4..].iter().copied().max().expect("there were rounds")
+    }
 }
 
 /// Runs rounds for `duration`.
@@ -72,7 +90,7 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
             match permit {
                 Some(mut permit) => {
                     permit.cpu_time_used = load.step_cost;
-                    *cpu_time_used.lock() += load.step_cost;
+                    *cpu_time_used.lock() += load.step_cost + load.follow_up_cost;
                     outcome.lock().waits.push(arrived.elapsed());
                 }
                 None => outcome.lock().shed += 1,
@@ -82,19 +100,34 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
 
     let rounds = async {
         let mut rounds = RecentRounds::default();
-        let mut busy_until = Instant::now();
+        let began = Instant::now();
+        let (mut previous_start, mut start) = (Duration::ZERO, Duration::ZERO);
         loop {
-            overload.refill_and_admit(load.stage, overload.refill_amount(load.stage, &rounds));
+            let admitted = overload.refill_and_admit(load.stage, overload.refill_amount(load.stage, &rounds));
             // The clock advances only after the admitted clients have run.
             sleep(MS).await;
             let admitted_work = mem::take(&mut *cpu_time_used.lock());
-            let longest = outcome.lock().longest_round.max(admitted_work);
-            outcome.lock().longest_round = longest;
 
-            let cpu_time = admitted_work + load.other_work;
-            rounds.record(Round { elapsed: cpu_time * SLOWDOWN, cpu_time, deliveries: load.deliveries });
-            busy_until += rounds.last.elapsed;
-            sleep_until(busy_until).await;
+            // A round delivers the messages that were published during the previous one.
+            let published =
+                |rate: u32| u32::try_from((start * rate).as_secs() - (previous_start * rate).as_secs()).unwrap();
+            let (personal_messages, shared_messages) = (published(load.personal_rate), published(load.shared_rate));
+            let shared_deliveries = load.shared_readers * shared_messages.min(1);
+            let delivery_work = PERSONAL_MESSAGE_COST * personal_messages + SHARED_DELIVERY_COST * shared_deliveries;
+
+            let cpu_time = admitted_work + load.other_work + delivery_work;
+            let elapsed = cpu_time * SLOWDOWN;
+            rounds.record(Round {
+                elapsed,
+                cpu_time,
+                admitted,
+                deliveries: personal_messages + shared_deliveries,
+                merged_messages: load.shared_readers * shared_messages - shared_deliveries,
+            });
+            outcome.lock().round_times.push(elapsed);
+
+            (previous_start, start) = (start, start + elapsed);
+            sleep_until(began + start).await;
         }
     };
     let _: Result<(), _> = timeout(duration, rounds).await;
@@ -126,7 +159,8 @@ async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() 
         assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{stage:?}: {} of {capacity}", outcome.waits.len());
         assert!(served_quickly >= capacity as usize * 8 / 10, "{stage:?}: {served_quickly} of {capacity}");
         assert!(outcome.shed > capacity as usize, "{stage:?}: {}", outcome.shed);
-        assert!(outcome.longest_round <= CPU_BURST + 2 * step_cost, "{stage:?}: {:?}", outcome.longest_round);
+        let longest_round = outcome.round_times.into_iter().max().expect("there were rounds");
+        assert!(longest_round <= (CPU_BURST + 2 * step_cost) * SLOWDOWN, "{stage:?}: {longest_round:?}");
     }
 }
 
@@ -145,16 +179,31 @@ async fn new_clients_get_a_bounded_share_of_the_cpu_during_an_import() {
 async fn next_to_a_busy_topic_new_clients_get_most_of_the_cpu_and_scheduling_rounds_stay_short() {
     let duration = 10 * SECOND;
     for stage in [AdmissionStage::Handshake, AdmissionStage::OpenStream] {
-        let load = Load { other_work: 5 * MS, deliveries: 500, ..Load::storm(stage, MS, duration) };
+        let load = Load { shared_readers: 200, shared_rate: 200, ..Load::storm(stage, MS, duration) };
         let outcome = simulate(load, duration).await;
 
         let percent = 100 * outcome.waits.len() / capacity(MS, duration) as usize;
         assert!(percent >= 75, "{stage:?}: {percent} %");
-        assert!(
-            outcome.longest_round <= 2 * FAN_OUT_REFILL_PER_CORE_MAX / SLOWDOWN,
-            "{stage:?}: {:?}",
-            outcome.longest_round
-        );
+        assert!(outcome.longest_steady_round() <= 250 * MS, "{stage:?}: {:?}", outcome.longest_steady_round());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_node_that_keeps_up_new_clients_delay_messages_by_at_most_250_ms() {
+    let duration = 20 * SECOND;
+    for (personal_rate, shared_rate, follow_up_cost) in
+        [(600, 0, MS), (600, 0, 3 * MS), (1_200, 0, MS / 2), (300, 5, MS)]
+    {
+        let storm = Load::storm(AdmissionStage::OpenStream, MS / 4, duration);
+        let load = Load { personal_rate, shared_rate, shared_readers: 400, follow_up_cost, clients: 20_000, ..storm };
+        let outcome = simulate(load, duration).await;
+
+        let longest_round = outcome.longest_steady_round();
+        assert!(longest_round <= 250 * MS, "{personal_rate}/s, {follow_up_cost:?}: {longest_round:?}");
+
+        // The messages need at most half of the CPU, and new clients get most of the rest.
+        let percent = 100 * outcome.waits.len() / capacity(load.step_cost + follow_up_cost, duration) as usize;
+        assert!(percent >= 45, "{personal_rate}/s, {follow_up_cost:?}: {percent} %");
     }
 }
 
@@ -164,7 +213,7 @@ fn the_usable_threads_follow_the_cores_that_the_process_gets() {
     for (free_cores, expected_threads) in [(64.0, 64), (0.25, 1), (3.8, 8)] {
         for _ in 0..2_000 {
             let cores = f64::from(rounds.usable_threads(64)).min(free_cores);
-            rounds.record(Round { elapsed: MS, cpu_time: MS.mul_f64(cores), deliveries: 0 });
+            rounds.record(Round { elapsed: MS, cpu_time: MS.mul_f64(cores), ..Round::default() });
         }
         assert_eq!(rounds.usable_threads(64), expected_threads);
     }
@@ -381,7 +430,8 @@ async fn overload_and_long_retry_delays_end_promptly_but_shed_users_are_still_ex
 #[tokio::test(start_paused = true)]
 async fn no_client_waits_for_admission_once_budget_refills_have_stopped() {
     let overload = Arc::new(Overload::new(1));
-    let mut rounds = Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake, || 0));
+    let mut rounds =
+        Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake, DeliveryCounts::default));
     assert!(rounds.as_mut().now_or_never().is_none());
 
     let _whole_budget: Vec<_> = std::iter::from_fn(|| overload.handshakes.try_admit()).collect();
