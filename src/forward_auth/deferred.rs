@@ -3,7 +3,7 @@
 //! Such a check needs a new request, since only a response can carry the application's `Set-Cookie`. The streams
 //! therefore take turns to reconnect, and only while the application has capacity to spare. A turn can't reserve a
 //! permit, because its request comes later, and perhaps to another node. The rate of turns adapts instead: it rises
-//! slowly enough for the first calls to reveal a queue, and falls while they occupy more than half of the
+//! slowly enough for the first calls to reveal a queue, and falls while they occupy half of the
 //! [adaptive limit](super::concurrency).
 
 use std::time::Duration;

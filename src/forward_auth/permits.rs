@@ -59,7 +59,7 @@ impl Permits {
         }
     }
 
-    /// Whether at most half of each limit is in use.
+    /// Whether less than half of each limit is in use.
     pub(super) fn has_spare(&self) -> bool {
         self.all.has_spare() && self.adaptive.has_spare()
     }

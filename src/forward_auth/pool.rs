@@ -34,9 +34,9 @@ impl Pool {
         self.free.available_permits() > 0
     }
 
-    /// Whether at most half of the slots are in use.
+    /// Whether fewer than half of the slots are in use.
     pub(super) fn has_spare(&self) -> bool {
-        2 * self.free.available_permits() >= self.state.lock().slots
+        2 * self.free.available_permits() > self.state.lock().slots
     }
 
     pub(super) async fn acquire(&self) -> Slot<'_> {
