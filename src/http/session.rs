@@ -80,7 +80,7 @@ pub(super) async fn route(
         }
     }
 
-    // A stream that is served anonymously is not shed: it must delay neither retries nor presence leaves.
+    // A stream that is served anonymously is not shed, so it doesn't lengthen the retry delay of others.
     if context.skipped_check.get().is_some() && response.extensions().get::<RetryLater>().is_some() {
         app.node.overload().record_shed_stream();
     }
@@ -150,7 +150,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         && is_fresh
         && user.is_ok()
     {
-        overload.unchecked_streams.record_session_check();
+        overload.unchecked_streams.record_progress();
     }
 
     let context = parts.extensions.get::<Arc<SessionContext>>();
@@ -184,6 +184,9 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>) -> SkippedSessionChec
     let forward_auth = Arc::clone(forward_auth);
     SkippedSessionCheck::due_after(async move {
         forward_auth.wait_for_spare_call(|| node.overload().is_overloaded()).await;
+
+        // The client may reconnect to another node, in which case this one never sees its check.
+        node.overload().unchecked_streams.record_progress();
     })
 }
 

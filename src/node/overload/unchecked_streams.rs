@@ -23,7 +23,7 @@ struct State {
     open_count: usize,
     queue_began: Option<Instant>,
     last_closed: Option<Instant>,
-    last_session_check: Option<Instant>,
+    last_progress: Option<Instant>,
 }
 
 /// Counts one stream as open and unchecked, until it is dropped.
@@ -40,15 +40,15 @@ impl UncheckedStreams {
         UncheckedStreamGuard(Arc::clone(&self.0))
     }
 
-    /// Records that the application has checked the session of a stream, which shows that the queue can advance.
-    pub(crate) fn record_session_check(&self) {
-        self.0.lock().last_session_check = Some(Instant::now());
+    /// Records that the queue can advance: the application has checked a stream's session, or has a call to spare.
+    pub(crate) fn record_progress(&self) {
+        self.0.lock().last_progress = Some(Instant::now());
     }
 
     /// How long the users of these streams count as having waited. It is `None` while the application hangs.
     pub(super) fn longest_wait(&self) -> Option<Duration> {
         let state = self.0.lock();
-        if !state.has_queue() || !is_within_return_time(state.last_session_check) {
+        if !state.has_queue() || !is_within_return_time(state.last_progress) {
             return None;
         }
         Some(state.queue_began?.elapsed().min(LEAVE_DELAY_MAX))
@@ -86,7 +86,7 @@ mod tests {
     async fn check_sessions_for(streams: &UncheckedStreams, duration: Duration) -> Option<u64> {
         for _ in 0..duration.as_secs() {
             advance(SECOND).await;
-            streams.record_session_check();
+            streams.record_progress();
         }
         streams.longest_wait().map(|wait| wait.as_secs())
     }
