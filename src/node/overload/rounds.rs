@@ -39,7 +39,7 @@ impl Round {
     }
 
     /// Whether the node keeps up only by merging messages: separate writes would have taken more than the whole round.
-    /// Both sides grow with the length of the round, so new clients can't cause this by making it longer.
+    /// However long new clients make a round, this needs more messages per second than the node could write singly.
     fn is_saturated_by_fan_out(&self) -> bool {
         self.cpu_time_saved_by_merging() > self.cpu_time
     }
