@@ -21,6 +21,9 @@ const USER_BATCH: usize = 50;
 /// The highest drawn rate of deliveries from the shared topic, per core of the node.
 const BROADCAST_DELIVERIES_PER_CORE: f64 = 180_000.0;
 
+/// The highest drawn rate of messages to the shared topic, per core. Each of its publishes waits for the previous one.
+const BROADCASTS_PER_CORE: f64 = 200.0;
+
 /// Drawn rates stop growing at this many cores, so that the load generator keeps up on a small machine.
 const LOADED_CORES_MAX: f64 = 0.25;
 
@@ -133,7 +136,8 @@ impl Workload {
         // The rates follow the CPU limit, so that the node keeps up until the disturbance.
         let loaded_cores = pick(random, &[0.1, 0.5, 1.0]) * cores.unwrap_or(1.0).min(LOADED_CORES_MAX);
         let (personal_share, shared_share) = pick(random, &[(1.0, 0.0), (0.0, 1.0), (0.5, 0.5)]);
-        let broadcast_rate = shared_share * loaded_cores * BROADCAST_DELIVERIES_PER_CORE / to_f64(connected_users);
+        let broadcasts_per_core = BROADCASTS_PER_CORE.min(BROADCAST_DELIVERIES_PER_CORE / to_f64(connected_users));
+        let broadcast_rate = shared_share * loaded_cores * broadcasts_per_core;
 
         let application = random.bool().then(|| Capacity {
             workers: pick(random, &[4, 16, 200]),
