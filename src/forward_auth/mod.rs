@@ -282,6 +282,11 @@ impl ForwardAuth {
         self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.has_spare()).await;
     }
 
+    /// Whether the application has answered the last call in time.
+    pub(crate) fn is_responding(&self) -> bool {
+        !self.permits.has_last_call_failed()
+    }
+
     pub(crate) fn errors(&self) -> Errors {
         let recent = |error: &Option<(Instant, String)>| {
             error.as_ref().filter(|(at, _)| at.elapsed() < ERROR_TTL).map(|(_, error)| error.clone())

@@ -37,6 +37,7 @@ pub(super) struct Permits {
     /// The start time of the last call that identified a user within `RESPONSE_TIMEOUT`.
     timely_call: watch::Sender<Instant>,
     is_queue_standing: AtomicBool,
+    has_last_call_failed: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -56,12 +57,18 @@ impl Permits {
             limit: limit.into(),
             timely_call: watch::Sender::new(now),
             is_queue_standing: AtomicBool::new(false),
+            has_last_call_failed: AtomicBool::new(false),
         }
     }
 
     /// Whether less than half of each limit is in use.
     pub(super) fn has_spare(&self) -> bool {
         self.all.has_spare() && self.adaptive.has_spare()
+    }
+
+    /// Whether the last call has failed, or has ended too late for its request.
+    pub(super) fn has_last_call_failed(&self) -> bool {
+        self.has_last_call_failed.load(Ordering::Relaxed)
     }
 
     /// Waits for a permit. Returns `None` if the call is shed.
@@ -113,7 +120,9 @@ impl Permit<'_> {
         limit.record(self.acquired, Instant::now(), outcome, demand);
         self.permits.adaptive.resize(limit.get());
 
-        if outcome == Outcome::Identified && self.acquired.elapsed() < RESPONSE_TIMEOUT {
+        let is_overdue = self.acquired.elapsed() >= RESPONSE_TIMEOUT;
+        self.permits.has_last_call_failed.store(outcome == Outcome::Failed || is_overdue, Ordering::Relaxed);
+        if outcome == Outcome::Identified && !is_overdue {
             self.permits.timely_call.send_replace(self.acquired);
         }
     }
@@ -199,6 +208,22 @@ mod tests {
                 assert!(permits.acquire_or_shed(will_retry).await.is_none());
                 assert_eq!(arrived.elapsed(), wait);
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_counts_as_failed_unless_the_application_answers_in_time() {
+        let permits = Permits::new();
+        for (outcome, latency, has_failed) in [
+            (Outcome::Failed, Duration::ZERO, true),
+            (Outcome::Answered, Duration::ZERO, false),
+            (Outcome::Identified, RESPONSE_TIMEOUT, true),
+            (Outcome::Identified, RESPONSE_TIMEOUT / 2, false),
+        ] {
+            let permit = permits.acquire(true).await;
+            tokio::time::advance(latency).await;
+            permit.record(outcome, 1);
+            assert_eq!(permits.has_last_call_failed(), has_failed, "{outcome:?} after {latency:?}");
         }
     }
 

@@ -40,7 +40,8 @@ impl UncheckedStreams {
         UncheckedStreamGuard(Arc::clone(&self.0))
     }
 
-    /// Records that the queue can advance: the application has checked a stream's session, or has a call to spare.
+    /// Records that the queue can advance: the application has checked a stream's session, or responds and has a call to
+    /// spare.
     pub(crate) fn record_progress(&self) {
         self.0.lock().last_progress = Some(Instant::now());
     }

@@ -111,6 +111,36 @@ async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
+async fn members_leave_while_skipped_checks_are_queued_for_a_failing_application() {
+    let site = Site::with_public_room().await;
+    let member = site.open_room("session=0".to_owned()).await;
+    wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
+    site.force_response(Some((504, "")));
+
+    // The first guest to be served is one whose check was skipped. Their stream ends after their turn.
+    let give_a_guest_a_turn = async |wave: usize| {
+        let held = site.hold_responses().await;
+        let guests = (0..30).map(|number| Box::pin(site.open_room(format!("visitor={wave}-{number}"))));
+        let (stream, ..) = select_all(guests).await;
+        drop(held);
+        stream.text().await.expect("the stream ends cleanly")
+    };
+    assert!(give_a_guest_a_turn(0).await.contains("repl.move"));
+
+    drop(member);
+    let guests_take_turns = async {
+        for wave in 1.. {
+            give_a_guest_a_turn(wave).await;
+        }
+    };
+    tokio::select! {
+        () = wait_until("the member leaves", async || site.room_members().await.is_empty().then_some(())) => {}
+        () = guests_take_turns => unreachable!("guests keep arriving"),
+    }
+}
+
+#[tokio::test]
 async fn a_skipped_auth_check_counts_as_overload_only_if_its_stream_is_refused() {
     const SHEDDING_LOG: &str = "telling some to return later";
     let site = Site::with_public_room().await;
