@@ -1,4 +1,4 @@
-//! Paces the session checks that were skipped under overload, and whose streams are served anonymously meanwhile.
+//! Paces the session checks that were skipped or answered too late, and whose streams are served anonymously meanwhile.
 //!
 //! Such a check needs a new request, since only a response can carry the application's `Set-Cookie`. The streams
 //! therefore take turns to reconnect, and only while the application has capacity to spare. A turn can't reserve a

@@ -23,7 +23,7 @@ pub(super) enum Attempt {
 
 /// A handle to a lookup. Clones refer to the same lookup.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lookup(watch::Sender<Progress>);
+pub(crate) struct Lookup(watch::Sender<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -80,5 +80,12 @@ impl Lookup {
         let finished = changes.wait_for(|progress| progress.answer.is_some());
         let progress = timeout(RESPONSE_TIMEOUT, finished).await.ok()?.ok()?;
         progress.answer.clone()
+    }
+
+    /// Waits for the lookup's answer however late it is, and returns whether a user is signed in.
+    pub(crate) async fn identifies_user(&self) -> bool {
+        let mut changes = self.0.subscribe();
+        let finished = changes.wait_for(|progress| progress.answer.is_some()).await;
+        finished.is_ok_and(|progress| matches!(progress.answer, Some(Answer { user: Ok(Some(_)), .. })))
     }
 }

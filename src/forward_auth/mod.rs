@@ -34,7 +34,8 @@ use tokio::time::Instant;
 
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
-use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
+pub(crate) use self::lookup::Lookup;
+use self::lookup::{Answer, Attempt, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;
 use self::refresh::Refresh;
@@ -136,11 +137,13 @@ pub(crate) struct Identity {
     pub(crate) cookies: Vec<HeaderValue>,
     /// Whether this request caused the call, rather than using a cached or shared response.
     pub(crate) is_fresh: bool,
+    /// The lookup for which the request has waited in vain. Its call is still running.
+    pub(crate) overdue_lookup: Option<Lookup>,
 }
 
 impl Identity {
     fn without_call(user: AuthResult) -> Self {
-        Self { user, cookies: Vec::new(), is_fresh: false }
+        Self { user, cookies: Vec::new(), is_fresh: false, overdue_lookup: None }
     }
 }
 
@@ -276,7 +279,7 @@ impl ForwardAuth {
         self.wait_for(session, &lookup, own_attempt).await
     }
 
-    /// Waits until a stream whose session check was skipped under overload may [reconnect](deferred) to be checked.
+    /// Waits until a stream whose session check was deferred may [reconnect](deferred) to be checked.
     /// Clients that are still waiting for a stream have priority.
     pub(crate) async fn wait_for_spare_call(&self, are_clients_waiting: impl Fn() -> bool) {
         self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.has_spare()).await;
@@ -302,13 +305,13 @@ impl ForwardAuth {
                 if let Ok(user) = &user {
                     self.poll_results.insert(session, user.clone());
                 }
-                Identity { user, cookies, is_fresh: true }
+                Identity { user, cookies, is_fresh: true, overdue_lookup: None }
             }
             Some(Answer { user, .. }) => Identity::without_call(user),
             None => {
                 self.lock().outage =
                     Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
-                Identity::without_call(Err(Unavailable::Failed))
+                Identity { overdue_lookup: Some(lookup.clone()), ..Identity::without_call(Err(Unavailable::Failed)) }
             }
         }
     }

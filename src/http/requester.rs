@@ -15,7 +15,7 @@ use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::CpuAccount;
-use crate::node::stream::{SkippedSessionCheck, Subscriber};
+use crate::node::stream::{DeferredSessionCheck, Subscriber};
 use crate::node::write::WriteError;
 use crate::state::log::Refusal;
 
@@ -29,7 +29,7 @@ pub(super) struct Requester {
     /// The handle to the connection's admission permits. It is `None` if the request didn't come from the listener, or
     /// doesn't need them.
     pub(super) connection: Option<ConnectionAdmission>,
-    skipped_session_check: Option<SkippedSessionCheck>,
+    deferred_session_check: Option<DeferredSessionCheck>,
 }
 
 impl FromRequestParts<Arc<App>> for Requester {
@@ -50,14 +50,14 @@ impl Requester {
             remote.rate_limit_ip = None;
         }
 
-        let skipped_session_check = session::skipped_session_check(&caller, parts);
+        let deferred_session_check = session::deferred_session_check(&caller, parts);
         Self {
             caller,
             kind: RequestKind::of(parts),
             is_service,
             remote,
             connection: parts.extensions.get().cloned(),
-            skipped_session_check,
+            deferred_session_check,
         }
     }
 
@@ -91,7 +91,7 @@ impl Requester {
             allowed: self.subscribe_permissions(),
             address,
             cpu_account: self.cpu_account(),
-            skipped_session_check: self.skipped_session_check.clone(),
+            deferred_session_check: self.deferred_session_check.clone(),
         }
     }
 

@@ -4,9 +4,11 @@
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
 //!
-//! If a session can't be checked, a stream of public topics is served anonymously. If the node
-//! [skipped the check](SkippedSessionCheck), it asks the stream to reconnect once the application has a call to spare.
+//! If a session can't be checked, a stream of public topics is served anonymously. If the node skipped the check, or the
+//! application identifies the user too late, the check is [deferred](DeferredSessionCheck): the node asks the stream to reconnect
+//! once the application has a call to spare.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,8 +34,8 @@ use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
-use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
-use crate::node::stream::{PollToken, SkippedSessionCheck};
+use crate::forward_auth::{Arrival, ForwardAuth, Identity, Lookup, Session, Unavailable};
+use crate::node::stream::{DeferredSessionCheck, PollToken};
 
 /// Per-request state that authentication fills in, so that [`route`] can forward the application's cookies and retry a
 /// denied request.
@@ -44,8 +46,10 @@ struct SessionContext {
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
     /// stale, so a denial triggers a fresh check.
     cached_identity: OnceLock<(Session, Arc<Credential>)>,
-    /// Set if the forward-auth call for a stream was skipped because of overload.
-    skipped_check: OnceLock<SkippedSessionCheck>,
+    /// Whether the forward-auth call for a stream was skipped because of overload.
+    is_call_skipped: AtomicBool,
+    /// Set if that call was skipped or is overdue.
+    deferred_check: OnceLock<DeferredSessionCheck>,
 }
 
 /// A request extension for a denied request that is retried after a fresh forward-auth check. It holds the user, or
@@ -66,7 +70,8 @@ pub(super) async fn route(
         body: body.clone(),
         cookies: Mutex::default(),
         cached_identity: OnceLock::new(),
-        skipped_check: OnceLock::new(),
+        is_call_skipped: AtomicBool::new(false),
+        deferred_check: OnceLock::new(),
     });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
@@ -81,7 +86,7 @@ pub(super) async fn route(
     }
 
     // A stream that is served anonymously is not shed, so it doesn't lengthen the retry delay of others.
-    if context.skipped_check.get().is_some() && response.extensions().get::<RetryLater>().is_some() {
+    if context.is_call_skipped.load(Ordering::Relaxed) && response.extensions().get::<RetryLater>().is_some() {
         app.node.overload().record_shed_stream();
     }
 
@@ -144,7 +149,8 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
     let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
     // The call is boxed, so that it doesn't make the future of every request larger.
-    let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
+    let Identity { user, cookies, is_fresh, overdue_lookup } =
+        Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 
     if let Some(overload) = overload
         && is_fresh
@@ -160,8 +166,11 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
             context.body.record();
         }
-        if kind.is_stream() && matches!(user, Err(Unavailable::Overloaded)) {
-            context.skipped_check.get_or_init(|| defer_check(app, forward_auth));
+
+        let is_skipped = matches!(user, Err(Unavailable::Overloaded));
+        if kind.is_stream() && (is_skipped || overdue_lookup.is_some()) {
+            context.is_call_skipped.store(is_skipped, Ordering::Relaxed);
+            context.deferred_check.get_or_init(|| defer_check(app, forward_auth, overdue_lookup));
         }
     }
 
@@ -178,11 +187,17 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     })
 }
 
-/// Queues the skipped session check of a stream.
-fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>) -> SkippedSessionCheck {
+/// Queues the session check of a stream. After an overdue call, only a signed-in user is checked again: the guests of a slow
+/// application would otherwise reconnect forever.
+fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, overdue_lookup: Option<Lookup>) -> DeferredSessionCheck {
     let node = app.node.clone();
     let forward_auth = Arc::clone(forward_auth);
-    SkippedSessionCheck::due_after(async move {
+    DeferredSessionCheck::due_after(async move {
+        if let Some(lookup) = overdue_lookup
+            && !lookup.identifies_user().await
+        {
+            return false;
+        }
         forward_auth.wait_for_spare_call(|| node.overload().is_overloaded()).await;
 
         // The client may reconnect to another node, in which case this one never sees its check. A turn alone is no
@@ -190,6 +205,7 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>) -> SkippedSessionChec
         if forward_auth.is_responding() {
             node.overload().unchecked_streams.record_progress();
         }
+        true
     })
 }
 
@@ -205,13 +221,13 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
     Some(format!("{} {selection:?}", token.series))
 }
 
-/// Returns the skipped session check, if that is why the caller is treated as anonymous. A raw stream gets none, since it
+/// Returns the deferred session check, if that is why the caller is treated as anonymous. A raw stream gets none, since it
 /// can't be asked to reconnect.
-pub(super) fn skipped_session_check(caller: &Caller, parts: &Parts) -> Option<SkippedSessionCheck> {
+pub(super) fn deferred_session_check(caller: &Caller, parts: &Parts) -> Option<DeferredSessionCheck> {
     if !matches!(caller, Caller::UnusableCookies(..)) || RequestKind::of(parts) == RequestKind::RawStream {
         return None;
     }
-    parts.extensions.get::<Arc<SessionContext>>()?.skipped_check.get().cloned()
+    parts.extensions.get::<Arc<SessionContext>>()?.deferred_check.get().cloned()
 }
 
 /// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a

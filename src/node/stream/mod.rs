@@ -51,7 +51,7 @@ use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::RawStreamState;
-pub(crate) use self::recheck::SkippedSessionCheck;
+pub(crate) use self::recheck::DeferredSessionCheck;
 use self::recheck::{Recheck, wait_for_session_check};
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
@@ -185,7 +185,7 @@ impl Node {
             has_detailed_gaps,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, cpu_account, skipped_session_check } = subscriber;
+        let Subscriber { auth, key, allowed, address, cpu_account, deferred_session_check } = subscriber;
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
@@ -204,9 +204,9 @@ impl Node {
         let recheck = if presence.is_some() {
             recheck_interval.map(Recheck::after)
         } else {
-            skipped_session_check.map(|check| {
+            deferred_session_check.map(|check| {
                 let guard = self.names_presence_topic(&selection).then(|| self.overload().unchecked_streams.track());
-                Recheck::for_skipped_session_check(check, guard)
+                Recheck::for_deferred_session_check(check, guard)
             })
         };
 
@@ -434,7 +434,7 @@ impl Stream {
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
             () = wait_for_revocation(auth) => {}
-            () = wait_for_session_check(self.recheck.as_deref_mut()) => {}
+            () = wait_for_session_check(&mut self.recheck) => {}
         }
         Ok(())
     }

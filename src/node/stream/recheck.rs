@@ -3,7 +3,7 @@
 //! A proxy keeps acknowledging the node's data after a client has vanished, until the proxy's kernel gives up, which
 //! takes a quarter of an hour on Linux. A recheck never ends a stream whose client couldn't reconnect.
 //!
-//! A subscriber who is served anonymously because the node skipped their session check is rechecked too, so that their
+//! A subscriber who is served anonymously because the node deferred their session check is rechecked too, so that their
 //! next request identifies them.
 
 use std::future::pending;
@@ -27,21 +27,21 @@ const SSE_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How often a stream whose session check is due tries to ask its client, if the client couldn't reconnect at first.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A session check that the node skipped, because too many calls were waiting for the application. The subscriber is
-/// served anonymously, although they may be signed in.
+/// A session check that the node has put off, because too many calls were waiting for the application, or its call is
+/// overdue. The subscriber is served anonymously, although they may be signed in.
 #[derive(Clone, Debug)]
-pub(crate) struct SkippedSessionCheck {
+pub(crate) struct DeferredSessionCheck {
     is_due: watch::Receiver<bool>,
 }
 
-impl SkippedSessionCheck {
-    /// Creates a check that is due when `turn` completes. `turn` runs in a task of its own, so that a stalled stream can't
-    /// hold up the checks behind it. The task ends early if the check is dropped.
-    pub(crate) fn due_after(turn: impl Future<Output = ()> + Send + 'static) -> Self {
+impl DeferredSessionCheck {
+    /// Creates a check that is due when `turn` returns `true`, and is cancelled if it returns `false`. `turn` runs in a task of
+    /// its own, so that a stalled stream can't hold up the checks behind it. The task ends early if the check is dropped.
+    pub(crate) fn due_after(turn: impl Future<Output = bool> + Send + 'static) -> Self {
         let (sender, is_due) = watch::channel(false);
         tokio::spawn(async move {
             tokio::select! {
-                () = turn => sender.send_modify(|is_due| *is_due = true),
+                is_needed = turn => sender.send_modify(|is_due| *is_due = is_needed),
                 () = sender.closed() => {}
             }
         });
@@ -53,9 +53,9 @@ impl SkippedSessionCheck {
 #[derive(Debug)]
 pub(super) struct Recheck {
     interval: Duration,
-    /// When the client is asked to reconnect. `None` while a skipped session check waits for its turn.
+    /// When the client is asked to reconnect. `None` while a deferred session check waits for its turn.
     pub(super) due: Option<Instant>,
-    skipped_session_check: Option<SkippedSessionCheck>,
+    deferred_session_check: Option<DeferredSessionCheck>,
     /// Delays presence leaves, if the user of an unchecked stream may be a member.
     _unchecked_stream: Option<UncheckedStreamGuard>,
 }
@@ -63,14 +63,14 @@ pub(super) struct Recheck {
 impl Recheck {
     pub(super) fn after(interval: Duration) -> Self {
         let due = Instant::now() + interval.saturating_sub(reconnect_window(interval));
-        Self { interval, due: Some(due), skipped_session_check: None, _unchecked_stream: None }
+        Self { interval, due: Some(due), deferred_session_check: None, _unchecked_stream: None }
     }
 
-    pub(super) fn for_skipped_session_check(check: SkippedSessionCheck, guard: Option<UncheckedStreamGuard>) -> Self {
+    pub(super) fn for_deferred_session_check(check: DeferredSessionCheck, guard: Option<UncheckedStreamGuard>) -> Self {
         Self {
             interval: SESSION_CHECK_INTERVAL,
             due: None,
-            skipped_session_check: Some(check),
+            deferred_session_check: Some(check),
             _unchecked_stream: guard,
         }
     }
@@ -80,15 +80,19 @@ impl Recheck {
     }
 }
 
-/// Waits for the turn of a skipped session check, and makes its recheck due. Never completes if no check is waiting.
-pub(super) async fn wait_for_session_check(recheck: Option<&mut Recheck>) {
-    let Some(Recheck { due: due @ None, skipped_session_check: Some(check), .. }) = recheck else {
+/// Waits for the turn of a deferred session check, and makes its recheck due. Removes the recheck if the check is cancelled.
+/// Never completes if no check is waiting.
+pub(super) async fn wait_for_session_check(recheck: &mut Option<Box<Recheck>>) {
+    let Some(Recheck { due: due @ None, deferred_session_check: Some(check), .. }) = recheck.as_deref_mut() else {
         return pending().await;
     };
 
-    // The wait is boxed to keep all other streams small. It fails only when the runtime shuts down.
-    let _ = Box::pin(check.is_due.wait_for(|is_due| *is_due)).await;
-    *due = Some(Instant::now());
+    // The wait is boxed to keep all other streams small.
+    if Box::pin(check.is_due.wait_for(|is_due| *is_due)).await.is_ok() {
+        *due = Some(Instant::now());
+    } else {
+        *recheck = None;
+    }
 }
 
 impl Stream {
@@ -99,11 +103,11 @@ impl Stream {
         };
 
         let window = reconnect_window(recheck.interval);
-        let is_for_skipped_session_check = recheck.skipped_session_check.is_some();
+        let is_for_deferred_session_check = recheck.deferred_session_check.is_some();
         // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
-        let is_asked = self.end_state.deadline().is_none() && self.needs_recheck(is_for_skipped_session_check);
+        let is_asked = self.end_state.deadline().is_none() && self.needs_recheck(is_for_deferred_session_check);
         if is_asked {
             let mut retry = String::new();
             frame::retry(SSE_RETRY_DELAY, &mut retry);
@@ -123,8 +127,8 @@ impl Stream {
         is_asked
     }
 
-    fn needs_recheck(&self, is_for_skipped_session_check: bool) -> bool {
-        if is_for_skipped_session_check {
+    fn needs_recheck(&self, is_for_deferred_session_check: bool) -> bool {
+        if is_for_deferred_session_check {
             // Overload doesn't postpone this reconnect, because its time was already chosen with the overload in mind.
             return self.is_resumable();
         }
@@ -163,12 +167,22 @@ mod tests {
     async fn a_deferred_session_check_waits_in_the_queue_and_is_cancelled_with_its_stream() {
         let hour = Duration::from_secs(3_600);
         let (mut queue_entry, turn) = oneshot::channel::<()>();
-        let check = SkippedSessionCheck::due_after(async { _ = turn.await });
-        let mut recheck = Recheck::for_skipped_session_check(check, None);
-        timeout(hour, wait_for_session_check(Some(&mut recheck))).await.expect_err("it has no turn");
-        assert!(!recheck.is_due());
+        let check = DeferredSessionCheck::due_after(async { turn.await.is_ok() });
+        let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
+        timeout(hour, wait_for_session_check(&mut recheck)).await.expect_err("it has no turn");
+        assert!(recheck.as_ref().is_some_and(|recheck| !recheck.is_due()));
 
         drop(recheck);
         timeout(hour, queue_entry.closed()).await.expect("the check leaves the queue");
+    }
+
+    #[tokio::test]
+    async fn a_session_check_that_is_not_needed_removes_its_recheck() {
+        for is_needed in [true, false] {
+            let check = DeferredSessionCheck::due_after(async move { is_needed });
+            let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
+            wait_for_session_check(&mut recheck).await;
+            assert_eq!(recheck.map(|recheck| recheck.is_due()), is_needed.then_some(true));
+        }
     }
 }

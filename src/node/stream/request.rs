@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{KnownVersions, PollRequest, SkippedSessionCheck, StreamAuth};
+use super::{DeferredSessionCheck, KnownVersions, PollRequest, StreamAuth};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -82,7 +82,7 @@ pub(crate) struct Subscriber {
     /// The client whose CPU budget is charged for searching the stream's history.
     pub(crate) cpu_account: CpuAccount,
     /// Set if the subscriber is served anonymously because the node didn't ask the application about their cookies.
-    pub(crate) skipped_session_check: Option<SkippedSessionCheck>,
+    pub(crate) deferred_session_check: Option<DeferredSessionCheck>,
 }
 
 /// Where a stream starts.

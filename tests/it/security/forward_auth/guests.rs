@@ -68,6 +68,30 @@ async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
 }
 
 #[tokio::test]
+async fn after_an_overdue_auth_call_only_a_signed_in_user_is_asked_to_reconnect() {
+    let site = Site::with_public_room().await;
+    let open_room_before_the_response = async |cookie: &str| {
+        let _held = site.hold_responses().await;
+        site.open_room(cookie.to_owned()).await
+    };
+    let mut guest = open_room_before_the_response("session=nobody").await;
+    let user = open_room_before_the_response("session=0").await;
+
+    assert!(user.text().await.expect("the stream ends cleanly").contains("repl.move"));
+    let _user = site.open_room("session=0".to_owned()).await;
+    wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
+
+    // If the guest had been queued too, they would have had their turn before the user.
+    site.send(Method::POST, "/topics/public", &[]).await.expect(201);
+    let mut text = String::new();
+    while !text.contains("createdAt") {
+        let chunk = guest.chunk().await.expect("the stream is readable").expect("the stream stays open");
+        text.push_str(&String::from_utf8_lossy(&chunk));
+    }
+    assert!(!text.contains("repl.move"), "{text}");
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
     const USERS: usize = 16;
@@ -91,15 +115,15 @@ async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
         drop(held);
         drop(first_streams);
 
-        // The checks take several times the grace period. One user's call may have been a probe that timed out.
+        // The checks take several times the grace period.
         let always_listed = RefCell::new(BTreeSet::from_iter(0..USERS));
         wait_until("the users are checked", async || {
             let members = site.room_members().await;
             always_listed.borrow_mut().retain(|user| members.contains(user));
-            (users_with_streams(2).len() >= USERS - 1).then_some(())
+            (users_with_streams(2).len() == USERS).then_some(())
         })
         .await;
-        assert!(always_listed.borrow().is_superset(&users_with_streams(2)), "{always_listed:?}");
+        assert_eq!(always_listed.borrow().len(), USERS, "{always_listed:?}");
     };
     let streams = &streams_by_user;
     tokio::select! {
