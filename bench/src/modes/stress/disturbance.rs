@@ -70,6 +70,7 @@ async fn pause(run: &Run<'_>) -> Result<()> {
     require("the first users to be served", || run.new_users.served() >= first_users).await?;
     pause_node(run, run.leader, run.seconds(6.0)).await?;
 
+    run.connected_users.restart_waits();
     run.new_users.restart_waits();
     Ok(())
 }

@@ -33,7 +33,7 @@ pub(super) struct Run<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) leader: usize,
     application: Option<&'a Application>,
-    connected_users: Party,
+    pub(super) connected_users: Party,
     pub(super) new_users: Party,
     guests: Party,
     backend: Arc<Backend>,
