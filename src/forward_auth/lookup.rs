@@ -39,6 +39,9 @@ pub(super) struct Answer {
     pub(super) user: AuthResult,
     /// The values of `Set-Cookie`.
     pub(super) cookies: Vec<HeaderValue>,
+    /// Whether the answer identifies a user, and is the first in a row to come too late for them. Guests, and users whose
+    /// answers are always late, would reconnect forever if they were checked again.
+    pub(super) needs_recheck: bool,
 }
 
 impl Lookup {
@@ -82,10 +85,10 @@ impl Lookup {
         progress.answer.clone()
     }
 
-    /// Waits for the lookup's answer however late it is, and returns whether a user is signed in.
-    pub(crate) async fn identifies_user(&self) -> bool {
+    /// Waits for the lookup's answer however late it is, and returns whether the session should be checked again.
+    pub(crate) async fn needs_recheck(&self) -> bool {
         let mut changes = self.0.subscribe();
         let finished = changes.wait_for(|progress| progress.answer.is_some()).await;
-        finished.is_ok_and(|progress| matches!(progress.answer, Some(Answer { user: Ok(Some(_)), .. })))
+        finished.is_ok_and(|progress| progress.answer.as_ref().is_some_and(|answer| answer.needs_recheck))
     }
 }

@@ -113,6 +113,8 @@ pub struct ForwardAuth {
     permits: Permits,
     deferred_checks: DeferredChecks,
     cache: Cache<Cached>,
+    /// Whether a user was last identified too late. The key is the user, since a session's key changes with any cookie.
+    was_late: Cache<bool>,
     poll_results: PollResults,
     state: Mutex<State>,
 }
@@ -202,6 +204,7 @@ impl ForwardAuth {
             permits: Permits::new(),
             deferred_checks: DeferredChecks::new(),
             cache: Cache::default(),
+            was_late: Cache::default(),
             poll_results: PollResults::default(),
             state: Mutex::default(),
         }
@@ -254,6 +257,7 @@ impl ForwardAuth {
             if let Some(user) = cached
                 && !is_revoked(&user.principal)
             {
+                self.record_lateness(&user, false);
                 return Identity::without_call(Ok(Some(user)));
             }
             if let Some(poll_key) = session.poll_key
@@ -301,7 +305,7 @@ impl ForwardAuth {
     /// Waits for the result of a lookup. `own_attempt` is the call that the waiting request has caused, if any.
     async fn wait_for(&self, session: &Session, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
         match lookup.answer().await {
-            Some(Answer { attempt, user, cookies }) if own_attempt == Some(attempt) => {
+            Some(Answer { attempt, user, cookies, .. }) if own_attempt == Some(attempt) => {
                 if let Ok(user) = &user {
                     self.poll_results.insert(session, user.clone());
                 }
@@ -362,8 +366,19 @@ impl ForwardAuth {
             }
         }
 
-        let user = result.map(|response| response.user.clone());
-        lookup.finish(Answer { attempt, user: user.map_err(|error| error.for_request()), cookies });
+        let user = result.map(|response| response.user.clone()).map_err(|error| error.for_request());
+        let needs_recheck = matches!(&user, Ok(Some(user)) if self.record_lateness(user, lookup.is_overdue()));
+        lookup.finish(Answer { attempt, user, cookies, needs_recheck });
+    }
+
+    /// Records whether a user was identified too late. Returns `true` if they were, but not the time before.
+    fn record_lateness(&self, user: &Credential, is_late: bool) -> bool {
+        let key = Fingerprint::of(user.principal.bearer.subject.as_deref().unwrap_or_default());
+        let was_late = self.was_late.get(key).is_some_and(|was_late| *was_late);
+        if is_late != was_late {
+            self.was_late.insert(key, &Arc::new(is_late));
+        }
+        is_late && !was_late
     }
 
     /// Caches a response, unless that of a later call is already cached: calls for one session may overlap, and a slow

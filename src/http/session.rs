@@ -187,14 +187,13 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     })
 }
 
-/// Queues the session check of a stream. After an overdue call, only a signed-in user is checked again: the guests of a slow
-/// application would otherwise reconnect forever.
+/// Queues the session check of a stream. After an overdue call, the late answer decides whether the check is needed.
 fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, overdue_lookup: Option<Lookup>) -> DeferredSessionCheck {
     let node = app.node.clone();
     let forward_auth = Arc::clone(forward_auth);
     DeferredSessionCheck::due_after(async move {
         if let Some(lookup) = overdue_lookup
-            && !lookup.identifies_user().await
+            && !lookup.needs_recheck().await
         {
             return false;
         }

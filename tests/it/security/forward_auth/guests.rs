@@ -8,7 +8,7 @@ use futures_util::future::{join_all, select_all};
 use reqwest::{Method, Response};
 
 use super::Site;
-use crate::support::cluster::wait_until;
+use crate::support::cluster::{wait_until, with_timeout};
 
 impl Site {
     async fn with_public_room() -> Self {
@@ -24,6 +24,25 @@ impl Site {
         let stream = request.timeout(Duration::from_secs(600)).send().await.expect("a response");
         assert!(stream.headers().contains_key("repl-time"), "a public topic is always served");
         stream
+    }
+
+    /// Opens the room while the application holds its response back, so that the call becomes overdue.
+    async fn open_room_before_the_response(&self, cookie: &str) -> Response {
+        let _held = self.hold_responses().await;
+        self.open_room(cookie.to_owned()).await
+    }
+
+    /// Publishes a message, and checks that a stream of the room gets it without an earlier request to reconnect.
+    async fn assert_not_asked_to_reconnect(&self, mut stream: Response) {
+        self.send(Method::POST, "/topics/public", &[]).await.expect(201);
+
+        let mut text = String::new();
+        while !text.contains("createdAt") {
+            let chunk = with_timeout("the stream gets the message", stream.chunk()).await;
+            let chunk = chunk.expect("the stream is readable").expect("the stream stays open");
+            text.push_str(&String::from_utf8_lossy(&chunk));
+        }
+        assert!(!text.contains("repl.move"), "{text}");
     }
 
     /// Keeps a stream of the public room open, and calls `on_served` for each stream. Never completes.
@@ -44,6 +63,11 @@ impl Site {
             .filter_map(|member| member["id"].as_str()?.parse().ok())
             .collect()
     }
+}
+
+async fn assert_asked_to_reconnect(stream: Response) {
+    let text = with_timeout("the stream ends", stream.text()).await.expect("the stream ends cleanly");
+    assert!(text.contains("repl.move"), "{text}");
 }
 
 #[tokio::test]
@@ -70,25 +94,31 @@ async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
 #[tokio::test]
 async fn after_an_overdue_auth_call_only_a_signed_in_user_is_asked_to_reconnect() {
     let site = Site::with_public_room().await;
-    let open_room_before_the_response = async |cookie: &str| {
-        let _held = site.hold_responses().await;
-        site.open_room(cookie.to_owned()).await
-    };
-    let mut guest = open_room_before_the_response("session=nobody").await;
-    let user = open_room_before_the_response("session=0").await;
+    let guest = site.open_room_before_the_response("session=nobody").await;
+    let user = site.open_room_before_the_response("session=0").await;
 
-    assert!(user.text().await.expect("the stream ends cleanly").contains("repl.move"));
+    assert_asked_to_reconnect(user).await;
     let _user = site.open_room("session=0".to_owned()).await;
     wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
 
     // If the guest had been queued too, they would have had their turn before the user.
-    site.send(Method::POST, "/topics/public", &[]).await.expect(201);
-    let mut text = String::new();
-    while !text.contains("createdAt") {
-        let chunk = guest.chunk().await.expect("the stream is readable").expect("the stream stays open");
-        text.push_str(&String::from_utf8_lossy(&chunk));
-    }
-    assert!(!text.contains("repl.move"), "{text}");
+    site.assert_not_asked_to_reconnect(guest).await;
+
+    // The reconnect has identified the user in time, so a later overdue call is treated like the first.
+    assert_asked_to_reconnect(site.open_room_before_the_response("analytics=changed; session=0").await).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_user_whose_auth_calls_are_always_overdue_is_asked_to_reconnect_only_once() {
+    let site = Site::with_public_room().await;
+    site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
+    assert_asked_to_reconnect(site.open_room_before_the_response("session=0").await).await;
+    let second_stream = site.open_room_before_the_response("analytics=changed; session=0").await;
+
+    // If the second stream had been queued, it would have had its turn before this user.
+    assert_asked_to_reconnect(site.open_room_before_the_response("session=1").await).await;
+    site.assert_not_asked_to_reconnect(second_stream).await;
 }
 
 #[tokio::test]
