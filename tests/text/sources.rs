@@ -64,7 +64,13 @@ pub(crate) fn tracked_files() -> Vec<String> {
 
 /// The offset of the unit tests in a file, or its end.
 pub(crate) fn tests_at(file: &str, code: &str) -> usize {
-    if is_test(file) { 0 } else { code.find("#[cfg(test)]").unwrap_or(code.len()) }
+    if is_test(file) {
+        return 0;
+    }
+
+    // Tests in a file of their own are declared at the top, before the product's code.
+    let mut attributes = code.match_indices("#[cfg(test)]").map(|(at, _)| at);
+    attributes.find(|at| !code[*at..].starts_with("#[cfg(test)]\nmod tests;")).unwrap_or(code.len())
 }
 
 /// Whether a file contains only tests.

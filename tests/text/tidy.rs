@@ -106,6 +106,7 @@ fn a_test_that_sleeps_is_found() {
     let in_tests = format!("\n#[cfg(test)]\nmod tests {{ {sleep} }}");
     check_sample(check, "src/rpc/peer.rs", &in_tests, &[&expected("src/rpc/peer.rs", 3)]);
     check_sample(check, "src/rpc/peer.rs", &sleep, &[]);
+    check_sample(check, "src/rpc/mod.rs", &format!("#[cfg(test)]\nmod tests;\n{sleep}"), &[]);
     check_sample(
         check,
         "tests/it/commands/usage.rs",
