@@ -34,7 +34,7 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     }
 }
 
-/// Whether a request has the `Accept` header of an `EventSource`. This is only a hint for choosing a runtime.
+/// Whether a request has the `Accept` header of an `EventSource`. This is only a hint for scheduling.
 pub(super) fn asks_for_stream(head: &[u8]) -> bool {
     let mut lines = head.split(|byte| *byte == b'\n');
     head.starts_with(b"GET ")

@@ -132,8 +132,7 @@ pub(super) trait Service: Send + Sync + 'static {
     /// The whole response, as bytes, to a request whose head is too large.
     fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8>;
 
-    /// The overload control that admits TLS handshakes. With `None`, as while the node starts, handshakes skip that
-    /// control.
+    /// The overload control that paces new connections. With `None`, as while the node starts, they skip that control.
     fn overload(&self) -> Option<&Overload> {
         None
     }
@@ -346,6 +345,9 @@ impl<S: Service> Connection<S> {
             // A stream request stays on the stream runtime, so that publishes don't queue behind thousands of
             // reconnecting streams.
             Ok(first_bytes) if first_request::asks_for_stream(&first_bytes) => {
+                if let Some(overload) = self.server.service.overload() {
+                    overload.wait_to_parse().await;
+                }
                 Box::pin(self.serve_requests(socket, first_bytes)).await;
             }
             Ok(first_bytes) => {

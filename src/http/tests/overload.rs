@@ -1,15 +1,16 @@
 //! A node whose threads for streams don't keep up.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::sync::mpsc;
 
 use futures_util::FutureExt;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
-use super::sockets::{connect_http_2, get_over_http_2};
+use super::sockets::{Server, connect_http_2, get_over_http_2};
 use super::*;
-use crate::http::{Limits, StartupGate, serve};
+use crate::http::Limits;
 
 /// One thread for streams.
 struct StreamThread(Option<Runtime>);
@@ -81,20 +82,42 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
 }
 
 #[tokio::test]
+async fn a_delivery_overtakes_the_stream_requests_of_new_connections() {
+    const CLIENTS: usize = 40;
+    let thread = StreamThread::start();
+    let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
+    let busy = thread.occupy().await;
+
+    // This route responds as soon as its request is parsed.
+    let clients: [_; CLIENTS] = std::array::from_fn(|_| {
+        let mut client = TcpStream::connect(server.address).unwrap();
+        client.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n").unwrap();
+        client.set_nonblocking(true).unwrap();
+        client
+    });
+    server.wait_for_metric(&format!("repl_http_connections {CLIENTS}")).await;
+    // Yielding lets the I/O driver see that the accepted connections are readable.
+    tokio::task::yield_now().await;
+
+    // The delivery enters the run queue behind all of the connections.
+    let count_responses = async move { clients.iter().filter(|client| client.peek(&mut [0]).is_ok()).count() };
+    let delivery = thread.handle().spawn(count_responses);
+    drop(busy);
+
+    let responses_before_delivery = delivery.await.unwrap();
+    assert!(responses_before_delivery < CLIENTS / 2, "{responses_before_delivery}");
+}
+
+#[tokio::test]
 async fn an_http_2_connection_that_has_published_does_not_wait_for_the_threads_of_streams() {
-    let (thread, app) = (StreamThread::start(), app(Options::default()).await);
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("an address");
-    let (metrics, stop, gate) = (app.metrics.clone(), app.stop.clone(), StartupGate::new(&app.options));
-    let api = Api::new(app);
-    gate.open(api.clone());
-    api.post("/topics", r#"{"name":"t"}"#).await;
-    tokio::spawn(serve(listener, None, gate, metrics, Limits::default(), stop, thread.handle()));
-    let mut client = connect_http_2(TcpStream::connect(address).await.expect("a connection")).await;
-    let mut stream = get_over_http_2(&mut client, &format!("http://{address}/sse?topic=t")).await.into_body();
+    let thread = StreamThread::start();
+    let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let mut client = connect_http_2(server.connect().await.0).await;
+    let mut stream = get_over_http_2(&mut client, &server.url("/sse?topic=t")).await.into_body();
     read_until(&mut stream, "repl.ready").await;
     let mut publish = async |value: &str| {
-        let request = json(Method::POST, &format!("http://{address}/topics/t"), format!(r#"{{"value":"{value}"}}"#));
+        let request = json(Method::POST, &server.url("/topics/t"), format!(r#"{{"value":"{value}"}}"#));
         let response = timeout(WAIT_TIMEOUT, client.send_request(request)).await.expect("in time");
         assert_eq!(response.expect("a response").status(), StatusCode::CREATED);
     };

@@ -38,13 +38,17 @@ impl Server {
     }
 
     pub(super) async fn with_tls(limits: Limits, tls: Option<Acceptor>) -> Self {
+        Self::with_stream_runtime(limits, tls, Handle::current()).await
+    }
+
+    pub(super) async fn with_stream_runtime(limits: Limits, tls: Option<Acceptor>, stream_runtime: Handle) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let app = app(Options::default()).await;
         let (metrics, stop) = (app.metrics.clone(), app.stop.clone());
         let (gate, api) = (StartupGate::new(&app.options), Api::new(app));
         gate.open(api.clone());
-        let task = tokio::spawn(serve(listener, tls, gate, metrics, limits, stop.clone(), Handle::current()));
+        let task = tokio::spawn(serve(listener, tls, gate, metrics, limits, stop.clone(), stream_runtime));
         Self { address, api, stop, task }
     }
 

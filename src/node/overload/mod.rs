@@ -13,6 +13,7 @@
 //!   no throughput in longer rounds, because it then sends more messages with each write.
 //! - A client is shed only before a stage. Handshakes are admitted no faster than their streams can be opened, so the
 //!   clients that must wait do so before the node has spent anything on them.
+//! - Parsing and rejecting requests can't be avoided, so that work has no budget, but [a low priority](turns).
 //!
 //! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends
 //! before they can be back. The limits on the number of connections are not here, but in the HTTP listener.
@@ -23,6 +24,7 @@ mod rounds;
 mod service_rate;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod unchecked_streams;
 
 use std::collections::BTreeMap;
@@ -30,12 +32,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use self::queue::AdmissionQueue;
 pub(crate) use self::queue::CpuPermit;
 use self::rounds::{RecentRounds, Round};
+use self::turns::Turns;
 pub(crate) use self::unchecked_streams::UncheckedStreamGuard;
 use self::unchecked_streams::UncheckedStreams;
 use crate::broker::DeliveryCounts;
@@ -81,6 +84,7 @@ pub(crate) struct Overload {
     stream_threads: u32,
     handshakes: AdmissionQueue,
     streams: AdmissionQueue,
+    turns: Turns,
     pub(crate) unchecked_streams: UncheckedStreams,
     state: Mutex<State>,
 }
@@ -113,6 +117,7 @@ impl Overload {
             stream_threads,
             handshakes: AdmissionQueue::new(CPU_BURST),
             streams: AdmissionQueue::new(CPU_BURST),
+            turns: Turns::new(),
             unchecked_streams: UncheckedStreams::default(),
             state: state.into(),
         }
@@ -123,9 +128,14 @@ impl Overload {
     pub(crate) async fn admit_handshake(&self, wait_max: Duration) -> Option<CpuPermit<'_>> {
         match self.try_admit(AdmissionStage::Handshake) {
             // A waiting handshake counts as 0 bytes, because the listener already limits the number of handshakes.
-            None => self.handshakes.wait(0, wait_max).await,
+            None => self.handshakes.wait(0, sleep(wait_max)).await,
             permit => permit,
         }
+    }
+
+    /// Waits until a new connection's request for a stream may be parsed.
+    pub(crate) async fn wait_to_parse(&self) {
+        self.turns.wait().await;
     }
 
     /// Waits until a request for a stream may be handled. `request_bytes` is the memory that it occupies meanwhile.
@@ -137,7 +147,12 @@ impl Overload {
             return Ok(permit);
         }
 
-        self.streams.wait(request_bytes, STREAM_WAIT_MAX).await.ok_or_else(|| {
+        // An overdue request stays in the queue until it is rejected, so that it counts towards the memory limit.
+        let turn_to_shed = async {
+            sleep(STREAM_WAIT_MAX).await;
+            self.turns.wait().await;
+        };
+        self.streams.wait(request_bytes, turn_to_shed).await.ok_or_else(|| {
             let interval = self.streams.admission_interval().unwrap_or_default();
             self.schedule_retry(interval.max(RETRY_INTERVAL_MIN), RETURN_LONG);
             self.retry_delay()
@@ -224,6 +239,10 @@ impl Overload {
             // or that of Raft's threads, if their connections also carry publishes. Admitting more would flood it.
             let threads = rounds.usable_threads(self.stream_threads);
             let _ = timeout(OVERLOADED_AFTER_WAIT, self.queue(stage).wait_for_free_thread(threads)).await;
+
+            // A round includes the requests that wait to be parsed or rejected. Otherwise admissions would overtake
+            // them, and their clients would time out.
+            self.turns.wait().await;
 
             let delivered = delivery_counts();
             let saturating = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);

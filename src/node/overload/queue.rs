@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::client_cost::ClientCost;
@@ -96,18 +96,20 @@ impl AdmissionQueue {
         Some(self.permit(state.reserve_cpu_seconds(), self.count_as_runnable()))
     }
 
-    /// Queues a client whose request occupies `bytes` of memory. Returns `None` if the client is shed, because it has waited for
-    /// `wait_max` or the queue is full. Dropping the future removes the client from the queue.
-    pub(super) async fn wait(&self, bytes: usize, wait_max: Duration) -> Option<CpuPermit<'_>> {
+    /// Queues a client whose request occupies `bytes` of memory. Returns `None` if the client is shed, because
+    /// `overdue` has completed or the queue is full. Dropping the future removes the client from the queue.
+    pub(super) async fn wait(&self, bytes: usize, overdue: impl Future<Output = ()>) -> Option<CpuPermit<'_>> {
         let (admit, admitted) = oneshot::channel();
         let arrival_number = self.state.lock().push(Waiter { arrived_at: Instant::now(), bytes, admit })?;
         let _entry = QueueEntry { queue: self, arrival_number };
         self.low_budget.notify_one();
 
-        let Some(outcome) = self.refills_ended.run_until_cancelled(timeout(wait_max, admitted)).await else {
-            return Some(self.permit(0.0, self.count_as_runnable()));
+        let (reserved_cpu_seconds, runnable) = tokio::select! {
+            biased;
+            admission = admitted => admission.ok()?,
+            () = self.refills_ended.cancelled() => (0.0, self.count_as_runnable()),
+            () = overdue => return None,
         };
-        let (reserved_cpu_seconds, runnable) = outcome.ok()?.ok()?;
         Some(self.permit(reserved_cpu_seconds, runnable))
     }
 

@@ -4,6 +4,8 @@ use std::mem;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{advance, sleep, sleep_until};
 
 use super::queue::WAITING_BYTES_MAX;
@@ -311,6 +313,41 @@ async fn waiting_requests_have_a_memory_limit_and_free_it_when_they_give_up() {
 
     drop(large);
     assert!(overload.admit_stream(1).now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delivery_overtakes_a_flood_of_rejections() {
+    let overload = Arc::new(without_budget());
+    let (rejections, mut rejection_count) = watch::channel(0);
+    let mut clients = JoinSet::new();
+    for _ in 0..3_000 {
+        let (overload, rejections) = (overload.clone(), rejections.clone());
+        clients.spawn(async move {
+            overload.admit_stream(1).await.expect_err("there is no budget");
+            rejections.send_modify(|count| *count += 1);
+        });
+    }
+
+    // The delivery enters the run queue at the first rejection, when all clients are overdue.
+    let delivery = tokio::spawn(async move { *rejection_count.wait_for(|count| *count > 0).await.unwrap() });
+    let rejected_before_delivery = delivery.await.unwrap();
+    assert!(rejected_before_delivery < 100, "{rejected_before_delivery}");
+
+    clients.join_all().await;
+    assert_eq!(*rejections.borrow(), 3_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_never_gets_a_turn_is_rejected_before_its_client_gives_up() {
+    let overload = without_budget();
+    let mut stalled: Vec<_> = (0..100).map(|_| Box::pin(overload.wait_to_parse())).collect();
+    assert!(stalled.iter_mut().all(|request| request.as_mut().now_or_never().is_none()));
+
+    let request = async {
+        overload.wait_to_parse().await;
+        overload.admit_stream(1).await
+    };
+    assert!(matches!(timeout(10 * SECOND, request).await, Ok(Err(_))));
 }
 
 #[tokio::test(start_paused = true)]
