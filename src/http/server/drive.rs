@@ -38,11 +38,6 @@ pub(super) async fn drive<S>(
     let mut idle: Option<Idle<'_>> = None;
 
     poll_fn(|cx| {
-        if closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
-            closing = Some(CloseReason::Stopped);
-            connection.shut_down();
-        }
-
         if let Poll::Ready(reason) = connection.poll(cx) {
             // After a shutdown, the protocol reports an ordinary close, so the shutdown's reason is used instead.
             let reason = if reason == CloseReason::Client { closing.unwrap_or(reason) } else { reason };
@@ -53,6 +48,14 @@ pub(super) async fn drive<S>(
         }
         if aborting.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(CloseReason::Stopped));
+        }
+
+        // The connection is polled first, because a shutdown would discard a request that it hasn't parsed yet.
+        if closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
+            closing = Some(CloseReason::Stopped);
+            connection.shut_down();
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
 
         // Polling the connection may have changed its deadline. If the timer fires too early, it is set again.

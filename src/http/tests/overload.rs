@@ -109,6 +109,30 @@ async fn a_delivery_overtakes_the_stream_requests_of_new_connections() {
 }
 
 #[tokio::test]
+async fn a_stopping_node_answers_a_request_that_still_waits_to_be_parsed() {
+    let thread = StreamThread::start();
+    let limits = Limits { drain_timeout: WAIT_TIMEOUT, ..Limits::default() };
+    let server = Server::with_stream_runtime(limits, None, thread.handle()).await;
+    let mut idle = server.connect().await;
+    idle.check_alive().await;
+
+    let busy = thread.occupy().await;
+    let mut waiting = server.connect().await;
+    waiting.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n").await;
+    server.wait_for_metric("repl_http_connections 2").await;
+
+    // The thread continues only after the server has begun to close connections.
+    let release_thread = async {
+        idle.read_until_closed().await;
+        drop(busy);
+    };
+    tokio::join!(server.stop(), release_thread);
+
+    let response = waiting.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("retry: "), "{response}");
+}
+
+#[tokio::test]
 async fn an_http_2_connection_that_has_published_does_not_wait_for_the_threads_of_streams() {
     let thread = StreamThread::start();
     let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
