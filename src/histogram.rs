@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_is_in_the_bucket_just_above_it() {
+    fn a_duration_is_counted_in_a_bucket_whose_upper_bound_is_at_most_a_quarter_higher() {
         for micros in [1, 2, 3, 5, 8, 9, 1_000, 1_234, 999_999, 60_000_000] {
             let histogram = DurationHistogram::default();
             histogram.record(Duration::from_micros(micros));

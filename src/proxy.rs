@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_read_as_curl_does() {
+    fn proxy_environment_variables_are_interpreted_as_in_curl() {
         check(&[], "", "");
         check(&[("http_proxy", "a")], "a", "");
         check(&[("HTTP_PROXY", "a")], "", "");

@@ -80,7 +80,7 @@ fn every_publish_is_counted_once_on_one_node_and_on_three() {
 }
 
 #[test]
-fn a_batch_counts_as_its_messages() {
+fn a_batch_publish_counts_each_message_and_is_one_log_entry() {
     // One publisher: the node could put two concurrent batches into one entry.
     let rows = rows("publish --systems repl --publishers 1 --batch 16 --seconds 0.3 --warm-up 0.1");
     for row in &rows {
@@ -185,7 +185,7 @@ fn a_request_to_many_topics_is_compared_with_one_to_a_single_topic() {
 }
 
 #[test]
-fn filled_servers_are_restarted_and_serve_resumes() {
+fn the_scale_mode_measures_restart_resume_and_operation_costs_with_many_topics() {
     let rows = rows("scale --topics 1200 --history 2 --seconds 0.1");
     for row in &rows {
         assert_eq!(count(row, "messages"), 2_400);
@@ -267,7 +267,7 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
 }
 
 #[test]
-fn a_crowd_stays_online_and_loses_nothing_while_nodes_are_killed_and_restarted() {
+fn simulated_users_stay_online_and_lose_no_messages_while_nodes_are_killed_and_restarted() {
     let systems = and_if_installed("repl-3", "centrifugo");
     let load = "--users 250 --rate 30 --group-rate 3 --seconds 0.3 --settle 0.3 --leavers 0 --flag --drain-window=2s";
     let Output { status, stdout, stderr } = bench(&format!("crowd --systems {systems} {load} --json"));
@@ -304,13 +304,13 @@ fn check_kill(arguments: &str) {
 }
 
 #[test]
-fn users_with_their_own_tls_connections_return_after_a_kill() {
+fn users_with_their_own_tls_connections_reconnect_after_a_node_is_killed() {
     check_kill("--tls-per-user rsa");
 }
 
 #[test]
 #[ignore = "needs nginx"]
-fn users_behind_the_nginx_of_the_production_guide_return_after_a_kill() {
+fn users_behind_the_documented_nginx_config_reconnect_after_a_node_is_killed() {
     check_kill("--tls-per-user ecdsa --proxy nginx");
 }
 
@@ -329,14 +329,14 @@ fn at_twice_the_stream_limit_clients_behind_nginx_wait_and_are_served_once_there
 }
 
 #[test]
-fn a_crowd_signs_in_through_an_application_and_users_who_leave_appear_in_the_presence_log() {
+fn simulated_users_sign_in_through_an_app_and_those_who_leave_appear_in_the_presence_log() {
     let row = crowd_on_one_node("--scenario sign-in --users 20 --leavers 10");
     assert_eq!((count(&row, "online"), count(&row, "true_leaves")), (20, 2), "{row}");
     assert!(count(&row["application"], "calls") >= 20, "{row}");
 }
 
 #[test]
-fn a_crowd_that_is_not_all_online_fails_the_run() {
+fn the_crowd_mode_fails_if_not_all_users_come_online() {
     let Output { status, stderr, .. } = bench("crowd --users 20 --patience 1 --flag --max-members=5");
     let stderr = String::from_utf8_lossy(&stderr);
     assert!(status.code() == Some(1) && stderr.contains("users arrive: of 20 users, "), "{stderr}");
@@ -355,7 +355,7 @@ fn the_stress_mode_serves_all_clients_after_each_disturbance() {
 }
 
 #[test]
-fn a_drawn_situation_with_tls_sessions_and_a_room_checks_every_session() {
+fn a_random_stress_workload_with_tls_session_auth_and_presence_leaves_no_session_unchecked() {
     let row = &rows("stress --seed 5001 --scale-down 100 --patience 120")[0];
     let workload = &row["workload"];
     assert!(
@@ -378,7 +378,7 @@ fn no_publish_is_faster_than_the_round_trip_between_nodes() {
 
 #[test]
 #[ignore = "needs root, FUSE and loop devices"]
-fn imitated_volumes_delay_and_count_writes_and_leave_nothing_behind() {
+fn emulated_cloud_volumes_delay_and_count_writes_and_leave_no_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let load = "--megabytes 2 --rate 20 --seconds 0.2 --phases quiet,compaction,join";
     let rows = rows(&format!("volume --systems repl --disk budget {load} --dir {}", dir.path().display()));
@@ -445,7 +445,7 @@ fn hubs_are_measured_through_the_mercure_protocol() {
 }
 
 #[test]
-fn idle_subscribers_take_memory() {
+fn the_idle_mode_measures_memory_per_subscriber() {
     // Enough of them to outweigh what the allocator returns in the meantime.
     let rows = rows("idle --subscribers 900 --seconds 0.1");
     for row in &rows {

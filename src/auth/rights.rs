@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selection_is_restricted_to_what_may_be_read() {
+    fn requested_topics_and_patterns_are_restricted_to_the_subscribe_rights() {
         let rights = Rights { subscribe: patterns(&["news:*", "inbox:7", "*:all"]), ..Rights::default() };
         let asked = selection(&["inbox:7", "news:a"], &["news:*", "**", "inbox:*"]);
         let expected = selection(&["inbox:7", "news:a"], &["news:*", "inbox:7", "*:all", "inbox:all"]);

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_accepted_in_the_forms_that_frameworks_write() {
+    fn session_claims_are_accepted_with_the_json_quirks_of_web_frameworks() {
         for (json, expected) in [
             (r#"{"sub":42,"exp":1800000060,"repl":{"subscribe":["a:{sub}"]}}"#, r#"42 60 ["a:42"]"#),
             (r#"{"sub":"a","exp":"1800000060","repl":[]}"#, "a 60 []"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_quotes_its_field() {
+    fn an_invalid_session_claim_is_reported_with_its_name_and_value() {
         for (json, expected) in [
             (r#"{"sub":"a"}"#, "`exp` is missing: "),
             (r#"{"sub":"a","exp":300}"#, "`exp` is 300: "),

@@ -170,7 +170,7 @@ fn tokens_of_all_algorithms_are_accepted() {
 }
 
 #[test]
-fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
+fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused() {
     let rsa = Pair::rsa();
     // An attacker signs with the public key as if it were a secret.
     let claims = json!({ "exp": NOW_SECONDS + 60, "repl": { "admin": true } });
@@ -318,7 +318,7 @@ fn a_cached_token_expires_and_is_dropped_with_its_key() {
 }
 
 #[test]
-fn keys_for_other_purposes_are_ignored() {
+fn unsupported_keys_in_a_jwks_are_ignored() {
     // The example keys are from RFC 8037, appendix A.2, and RFC 7517, appendix A.1.
     let ed = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "ed", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo" });
     let ec = json!({ "kty": "EC", "crv": "P-256", "kid": "ec", "alg": "ES256",
@@ -420,7 +420,7 @@ fn debug_output_has_no_keys_and_tokens() {
 }
 
 #[test]
-fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
+fn an_unknown_signing_key_is_a_retryable_error_until_a_jwks_refresh_does_not_find_it() {
     let old = Pair::ed();
     let new = Pair::ed();
     let verifier = verifier(old.keys());
@@ -477,7 +477,7 @@ fn a_token_with_sub_is_not_a_backend_even_if_it_lacks_the_configured_subject_cla
 
 /// The claims follow the examples in each issuer's documentation.
 #[test]
-fn tokens_are_accepted_in_the_forms_that_issuers_write() {
+fn tokens_with_keycloak_entra_and_cognito_style_claims_are_accepted() {
     let policy = TokenPolicy { audience: Some("app".to_owned()), ..TokenPolicy::default() };
     let check = |subject_claim: &str, mut claims: Value| {
         claims["exp"] = json!(NOW_SECONDS + 60);

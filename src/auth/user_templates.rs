@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_plain_string_or_a_whole_number_yields_a_pattern() {
+    fn only_a_plain_string_or_integer_claim_fills_a_template_placeholder() {
         let invalid_result = "the result is too long for a topic name, or has a control character";
         for (value, expected) in [
             (json!("auth0|ä b"), "org:auth0|ä b:**"),

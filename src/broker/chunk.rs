@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chunk_has_the_size_of_its_blocks() {
+    fn sse_bytes_are_framed_as_an_http_chunk_with_their_length_in_hex() {
         for len in [1, 9, 10, 15, 16, 255, 256, 4_095, 4_096, 65_536, 70_000] {
             let blocks = "x".repeat(len);
             let chunk = Chunk::from(blocks.as_bytes());

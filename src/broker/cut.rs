@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_event_shows_whether_a_stream_is_a_run_of_ag_ui() {
+    fn an_ag_ui_stream_is_detected_by_its_first_event() {
         assert_eq!(Cut::is_ag_ui(b":\nid: a-1\ndata: {\"type\":\"TOOL_CALL_ARGS\"}\n\n"), Some(true));
         assert_eq!(Cut::is_ag_ui(b"data: {\"type\":\"response.created\"}\n\n"), Some(false));
         assert_eq!(Cut::is_ag_ui(b"data: RUN_STARTED\n\n"), Some(false));

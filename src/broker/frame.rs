@@ -500,7 +500,7 @@ mod tests {
         }
 
         #[test]
-        fn a_text_is_one_event_whatever_it_holds(
+        fn a_text_payload_is_one_sse_event_even_if_it_contains_newlines_or_sse_fields(
             sent in any_message(),
             text in "(\\PC|[\r\n\0 :]|\r\n|data: |id: 9|event: error|retry: 1){0,12}",
             is_raw: bool,

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
+    fn a_merge_includes_frames_of_a_log_that_becomes_ready_after_the_others_were_polled() {
         // Every publish forces a flush, so that `a` flushes although no subscriber waits there.
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
         let (StartPoint { serial, .. }, mut merge) = LogMerge::new(

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_cannot_forge_a_row_or_a_column() {
+    fn newlines_and_tabs_in_a_table_cell_are_escaped() {
         let rows = [["a\nb\tc\r", "1"].map(str::to_owned)];
         assert_eq!(aligned(&rows), "a\\u000ab\\u0009c\\u000d  1\n");
         assert_eq!(tabbed(&rows), "a\\u000ab\\u0009c\\u000d\t1\n");

@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grammar_is_valid() {
+    fn the_clap_command_definition_is_valid() {
         command().debug_assert();
     }
 
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_needs_no_value_and_a_list_takes_many() {
+    fn a_boolean_flag_needs_no_value_and_a_list_flag_can_be_repeated() {
         let words =
             ["repl", "--insecure", "--auto-create=false", "--bootstrap", "true", "--join", "a,b", "--join", "c"];
         let given: Vec<_> = flags(&command().get_matches_from(words))

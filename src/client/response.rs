@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_documented_code_is_known() {
+    fn the_client_knows_every_documented_error_code() {
         let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/problems.md");
         let manual = std::fs::read_to_string(manual).expect("the manual");
         for code in manual.lines().filter_map(|line| line.strip_prefix("## ")) {

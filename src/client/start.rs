@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_that_makes_a_tail_subscription_reopen_is_delivered_by_the_new_stream() {
+    async fn a_tail_with_a_message_newer_than_the_start_time_reopens_the_stream_and_delivers_it_there() {
         let mut start = Start::tail(1);
         start.parameter();
         advance(Duration::from_millis(200)).await;
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_start_by_time_is_requested_again_after_a_slow_response_or_from_an_older_node() {
+    async fn a_subscription_by_start_time_is_retried_once_if_the_response_is_slow_or_lacks_cluster_time() {
         for (cluster_time, after) in [(at(8_000), "1970-01-01T00:00:05Z"), (None, "3000ms")] {
             let mut start = Start::ago(Duration::ZERO);
             start.parameter();

@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn apps_and_extensions_have_origins_but_misspelt_and_other_schemes_do_not() {
+    fn a_cors_origin_may_have_an_app_or_browser_extension_scheme_but_no_misspelt_or_other_one() {
         let origin = |text: &str| CorsOrigin::parse(text).map(|origin| origin.0);
         for text in [
             "capacitor://localhost",

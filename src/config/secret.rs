@@ -153,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_others_can_read_or_write_is_exposed() {
+    fn a_world_readable_or_world_writable_secret_file_counts_as_exposed() {
         assert!(is_exposed(0o644) && is_exposed(0o602));
         assert!(!is_exposed(0o600) && !is_exposed(0o640));
     }
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn the_cluster_secret_is_redacted_in_debug_output() {
         assert_eq!(format!("{:?}", read(b"0123456789abcdef").expect("a secret")), "ClusterSecret");
     }
 }

@@ -72,7 +72,7 @@ fn the_source_of_each_setting_is_recorded() {
 }
 
 #[test]
-fn the_file_may_be_named_by_a_variable() {
+fn the_config_file_path_can_be_set_by_an_environment_variable() {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(b"max-messages = 3").expect("written");
     let variable = ("REPL_CONFIG".into(), file.path().into());
@@ -80,7 +80,7 @@ fn the_file_may_be_named_by_a_variable() {
 }
 
 #[test]
-fn a_list_is_replaced_not_merged() {
+fn a_list_from_the_environment_replaces_the_list_from_the_config_file() {
     let join = |file, args| settings(file, args).join.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(join("join = ['localhost:1', '127.0.0.1']\n", ""), ["localhost", "127.0.0.1"]);
     assert_eq!(join("join = '127.0.0.1:1'\n", "REPL_JOIN=localhost:2,[::1]:3"), ["localhost", "::1"]);
@@ -92,7 +92,7 @@ fn an_empty_variable_counts_as_absent() {
 }
 
 #[test]
-fn a_node_without_a_key_is_refused_if_tokens_were_meant() {
+fn a_config_that_implies_token_auth_but_has_no_token_key_is_refused() {
     for (meant, fault) in [
         ("REPL_TOKEN_SECRET=", "REPL_TOKEN_SECRET: its value is empty"),
         ("REPL_TOKEN_KEY_FILE=''", "REPL_TOKEN_KEY_FILE: its value is empty"),
@@ -156,7 +156,7 @@ fn templates_that_are_unsafe_or_ineffective_are_refused_or_get_a_warning() {
 }
 
 #[test]
-fn hub_keys_satisfy_the_need_for_a_token_key_only_if_the_api_is_then_closed() {
+fn with_only_mercure_keys_an_empty_token_secret_is_refused_unless_the_api_requires_auth() {
     let hub = "--mercure-publisher-key-file=k --mercure-anonymous=true --mercure-issuer=a REPL_MERCURE_SUBSCRIBER_KEY=";
     try_load("", hub).expect("a hub alone");
     try_load("", &format!("{hub} REPL_TOKEN_SECRET=")).expect_err("the API is open");
@@ -179,13 +179,13 @@ fn debug_output_has_no_query_of_a_url() {
 }
 
 #[test]
-fn a_switch_is_read_in_any_case() {
+fn boolean_settings_are_parsed_case_insensitively() {
     assert!(settings("", "REPL_AUTO_CREATE=True").auto_create);
     assert!(!settings("auto-create = true", "REPL_AUTO_CREATE=FALSE").auto_create);
 }
 
 #[test]
-fn invalid_policies_get_an_error_for_the_syntax_in_which_they_were_written() {
+fn malformed_policies_get_a_json_error_only_if_they_look_like_json() {
     for (policies, is_json) in [
         (r#"{"a:*":{"presence":true,}}"#, true),
         ("{'a:*':{'presence':True}}", true),
@@ -277,7 +277,7 @@ fn a_maximum_age_is_rounded_up_to_whole_seconds() {
 }
 
 #[test]
-fn an_unknown_name_is_refused_with_a_suggestion() {
+fn an_unknown_setting_is_refused_with_a_suggestion() {
     check_file_refused("\nlisen = 'a'\n", "repl.toml, line 2: unknown setting `lisen`: did you mean `listen`?");
     check_file_refused("data_dir = 'a'", "repl.toml, line 1: unknown setting `data_dir`: did you mean `data-dir`?");
     check_file_refused("[server]\n", "repl.toml, line 1: unknown setting `server`: see `repl --help` for all settings");
@@ -387,7 +387,7 @@ fn bootstrap_expect_requires_join_and_conflicts_with_learner() {
 }
 
 #[test]
-fn clients_from_other_machines_need_tokens_or_insecure() {
+fn a_non_loopback_listen_address_requires_auth_or_the_insecure_flag() {
     check_refused(
         "REPL_LISTEN=0.0.0.0:7375",
         "REPL_LISTEN: 0.0.0.0:7375 is reachable from other machines, but clients are not authenticated: require \
@@ -418,7 +418,7 @@ fn peers_from_other_machines_need_a_secret() {
 }
 
 #[test]
-fn an_unreachable_node_can_not_join_another_machine() {
+fn joining_a_remote_host_is_refused_if_the_advertised_peer_address_is_loopback() {
     check_refused(
         "--join=node1",
         "--join: node1 is another machine, which can't reach this node at 127.0.0.1:7376: give every node the same \
@@ -430,7 +430,7 @@ fn an_unreachable_node_can_not_join_another_machine() {
 }
 
 #[test]
-fn a_cluster_node_that_listens_on_all_addresses_advertises_one() {
+fn a_cluster_node_that_listens_on_a_wildcard_address_must_set_its_advertised_addresses() {
     let everywhere = "--listen=0.0.0.0:7375 --insecure=true --cluster-secret-file=s";
     check_refused(
         everywhere,
@@ -453,7 +453,7 @@ fn the_peer_port_must_differ_from_the_client_port() {
 }
 
 #[test]
-fn an_election_waits_for_more_than_one_late_heartbeat() {
+fn an_election_timeout_below_three_heartbeat_intervals_is_refused() {
     check_refused(
         "--heartbeat=1s",
         "the default of --election-timeout must be at least three times --heartbeat, or a single late heartbeat causes an election",

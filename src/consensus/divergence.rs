@@ -170,7 +170,7 @@ mod tests {
     use crate::state::log::Command;
 
     #[tokio::test]
-    async fn a_request_shows_diverged_logs_only_if_it_conflicts_with_an_applied_entry() {
+    async fn log_divergence_is_detected_only_if_an_append_request_conflicts_with_an_applied_entry() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let last = consensus.replicate(vec![Command::Tick.encode()]).await.expect("it leads").index.get();

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_an_outage_or_a_suspension_nodes_get_time_to_respond() {
+    async fn the_removal_timeout_of_an_ephemeral_node_is_extended_after_an_outage_or_a_suspension() {
         let mut absences = SilentNodeTracker::new(TIMEOUT);
         assert_eq!(first_removal(&mut absences, 1000).await, (1010, vec![4]));
         advance(TIMEOUT).await;

@@ -438,12 +438,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joined_as_a_learner_waits_for_an_operator() {
+    fn a_node_that_joined_as_a_learner_is_not_promoted_automatically() {
         assert_eq!(next([ids([1])], [(1, "a", 1_000), (2, "b --learner", 1_000)]), None);
     }
 
     #[test]
-    fn a_new_learner_replaces_any_older_learner_but_an_ephemeral_node_only_an_ephemeral_one() {
+    fn at_the_same_address_a_learner_replaces_any_learner_but_an_ephemeral_node_only_an_ephemeral_one() {
         let with =
             |old, new, matched| next([ids([1, 2])], [(1, "a", 1_000), (2, "b", 0), (3, old, 1_000), (4, new, matched)]);
         let [learner, ephemeral] = ["c --learner", "c --ephemeral"];
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_does_not_take_the_place_of_a_node_that_has_only_moved() {
+    fn a_learner_cannot_move_to_an_address_still_listed_for_another_permanent_member() {
         let nodes =
             [(1, "a"), (2, "b"), (3, "c"), (4, "e --ephemeral")].map(|(node, peer)| (NodeId::new(node), member(peer)));
         let members = Membership::new(vec![ids([1, 2])], BTreeMap::from(nodes)).expect("valid");
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_a_previous_leader_began_is_completed_first() {
+    fn a_joint_consensus_is_completed_before_any_other_membership_change() {
         let nodes = [(1, "a", 1_000), (2, "b", 1_000), (3, "c", 0), (4, "c", 1_000), (5, "d", 1_000)];
         let change = next([ids([1, 2, 3]), ids([1, 2, 4])], nodes);
         assert_eq!(change, Some(ChangeMembers::AddVoterIds(BTreeSet::new())));

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn steady_requests_to_a_distant_node_never_wait() {
+    async fn steady_requests_to_a_distant_node_never_wait_for_the_send_window() {
         let mut window = SendWindow::new(2, Pacing::Even);
         for _ in 0..100 {
             assert_eq!(window.ready(DISTANT).now_or_never(), Some(()));

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_waits_only_while_its_node_can_catch_up() {
+    fn a_backup_waits_for_its_node_to_catch_up_only_while_that_is_possible() {
         for (nodes, is_confirmed, has_refused_snapshot, expected) in [
             ("uuu", true, false, (1_200, Err(CatchUpError::StillBehind))),
             ("uuu", false, false, (60, Err(CatchUpError::Unconfirmed))),

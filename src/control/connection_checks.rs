@@ -88,7 +88,7 @@ mod tests {
     use crate::control::testing::{cluster, report};
 
     #[test]
-    fn a_failure_is_reported_from_the_third_check_in_a_row_until_one_succeeds() {
+    fn a_connection_failure_is_reported_after_three_failed_checks_in_a_row_until_one_succeeds() {
         let mut checks = ConnectionChecks::default();
         let step = |result| {
             let failures = if result == 'x' { [(2, String::new())].into() } else { ConnectionFailures::new() };

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_misses_polls_is_suspect_and_down_only_without_any_traffic() {
+    fn a_node_that_misses_polls_becomes_suspect_and_is_marked_down_only_if_it_sends_nothing() {
         for (draining, sends, expected) in [
             (false, false, [Up, Suspect, Suspect, Down]),
             (true, false, [Draining, Down, Down, Down]),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_refuses_connections_has_exited_unless_it_keeps_sending() {
+    fn a_node_that_refuses_connections_counts_as_exited_unless_it_keeps_sending() {
         for (sends, expected) in [(false, DownReason::Down), (true, DownReason::OneWay("refused".to_owned()))] {
             let mut scenario = Scenario::new(false, sends);
             for _ in 0..3 {

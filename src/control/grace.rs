@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_grace_period_waits_while_clients_queue_but_not_forever() {
+    fn the_grace_period_is_extended_for_a_limited_time_while_a_node_expects_more_clients() {
         let mut scenario = Scenario::new("uxu");
         report(&mut scenario.cluster, 3).expects_clients = true;
         assert_eq!(scenario.seconds_until_overdue(), None);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_waits_again_for_the_users_of_a_silent_node() {
+    fn a_new_leader_restarts_the_grace_period_for_the_users_of_a_silent_node() {
         let mut scenario = Scenario::new("uqu");
         scenario.run(500);
         scenario.cluster.local.raft.term += 1;

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_are_sent_to_ready_nodes_if_any_are_known() {
+    fn an_isolated_node_redirects_streams_to_ready_nodes_if_any_are_known() {
         assert_eq!(evacuation_targets(&leaderless("unuq")), ["3"]);
         assert_eq!(evacuation_targets(&leaderless("uqq")), ["2", "3"]);
     }

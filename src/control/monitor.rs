@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_is_an_event_that_leaves_the_cluster_healthy() {
+    fn overload_emits_a_warning_event_but_the_cluster_stays_healthy() {
         let mut cluster = cluster("uuu");
         let mut monitor = Monitor::default();
         let events = [true, true, false].map(|is_overloaded| {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_nodes_that_are_gone_leave_no_finding() {
+    fn unreachable_ephemeral_nodes_do_not_affect_cluster_health() {
         let mut cluster = cluster("uuuxqs");
         for node in &mut cluster.members[3..] {
             node.kind = NodeKind::Ephemeral;
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ephemeral_node_lags_only_once_it_has_copied_the_data() {
+    fn an_ephemeral_node_is_reported_as_lagging_only_after_its_initial_sync() {
         let mut cluster = cluster("ue");
         let mut monitor = Monitor::default();
         cluster.members[1].lag = 100;
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_that_awaits_its_first_snapshot_is_not_called_cut_off() {
+    fn a_new_node_that_awaits_its_first_snapshot_is_not_reported_as_partitioned() {
         for (nodes, counters, is_cut_off) in
             [("uul", None, false), ("uul", Some(Counters::default()), true), ("uuu", None, true)]
         {
@@ -296,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_not_called_down_while_another_one_hears_from_it() {
+    fn a_node_is_reported_as_running_while_another_node_hears_from_it() {
         let mut cluster = cluster("uux");
         report(&mut cluster, 2).failed_links.insert(3, LinkFailure { is_one_way: true, cause: String::new() });
         assert!(health(&cluster).findings[0].text.contains("is running"));
     }
 
     #[test]
-    fn a_link_is_broken_if_it_works_one_way_or_both_ends_report_it() {
+    fn a_peer_link_is_reported_as_broken_if_it_is_one_way_or_both_ends_report_a_failure() {
         for (links, is_one_way, findings) in
             [(&[(2, 1)][..], true, 1), (&[(2, 3)], false, 0), (&[(2, 3), (3, 2)], false, 2)]
         {

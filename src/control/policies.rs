@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disagreement_is_reported_when_the_rollout_stops_making_progress() {
+    fn a_policy_mismatch_between_nodes_is_reported_when_the_rollout_stalls() {
         let mut cluster = cluster("uuu");
         let mut rollout = PolicyRollout::new(DIGEST);
         let reported_at = (0..100).find(|second| {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_retried_after_a_pause_and_reported_until_the_policy_is_set() {
+    fn a_refused_policy_is_retried_after_a_pause_and_reported_until_it_is_set() {
         let mut cluster = cluster("u");
         let mut rollout = PolicyRollout::new(DIGEST);
         rollout.record_refusal("too many".to_owned(), cluster.now);

@@ -159,7 +159,7 @@ mod tests {
     use crate::control::testing::cluster;
 
     #[test]
-    fn a_probe_names_the_root_cause() {
+    fn a_failed_readiness_probe_reports_the_root_cause() {
         let probe = |nodes, change: fn(&mut LocalState)| {
             let mut cluster = cluster(nodes);
             change(&mut cluster.local);

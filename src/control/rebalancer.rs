@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_gives_its_surplus_to_the_nodes_with_less_than_their_share() {
+    fn rebalancing_moves_surplus_streams_to_nodes_below_their_fair_share() {
         for (nodes, streams, expected) in [
             ("uuu", &[300, 0, 0][..], Some(transfer(200, "2 3"))),
             ("uuu", &[400, 200, 0], Some(transfer(200, "3"))),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn each_round_asks_a_tenth_of_the_streams_to_move_until_none_is_left_to_ask() {
+    fn each_rebalancing_step_asks_a_tenth_of_the_streams_to_move_until_none_is_left_to_ask() {
         let cluster = with_streams("uel", &[1_000]);
         let mut overloaded = cluster.clone();
         report(&mut overloaded, 1).overloaded = true;
@@ -249,7 +249,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn a_new_node_gets_about_its_share_in_a_cluster_of_any_size(streams in prop::collection::vec(500..1_000_u64, 1..30)) {
+        fn rebalancing_gives_a_new_node_about_its_share_of_streams_in_a_cluster_of_any_size(streams in prop::collection::vec(500..1_000_u64, 1..30)) {
             let new = streams.len();
             let mut cluster = with_streams(&format!("{}e", "u".repeat(new)), &streams);
             let mut rebalancers: Vec<_> = streams.iter().map(|_| Rebalancer::default()).collect();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopping_node_prefers_near_nodes_that_are_up_and_have_room() {
+    fn a_draining_node_prefers_to_move_streams_to_nearby_nodes_that_are_up_and_have_capacity() {
         for (nodes, expected) in [("dusel", "2 4"), ("dsl", "3"), ("dxsd", "3"), ("dxd", "")] {
             assert_eq!(urls(drain_targets(&cluster(nodes))).join(" "), expected, "{nodes}");
         }

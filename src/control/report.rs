@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_arrives_with_the_next_poll() {
+    fn a_changed_health_report_arrives_with_the_next_poll() {
         let (first, _) = poll(report(2, 1), None);
         let (second, _) = poll(HealthReport { stalled_term: Some(7), ..report(3, 2) }, Some(&first));
         assert_eq!((second.stalled_term, second.formats.len()), (Some(7), 3));

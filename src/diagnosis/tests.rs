@@ -122,7 +122,7 @@ fn a_gap_is_blamed_for_a_missed_message_only_if_its_stream_topic_and_positions_m
 }
 
 #[test]
-fn a_verdict_prefers_open_streams_to_past_events_but_still_mentions_those() {
+fn a_diagnosis_takes_its_cause_from_open_streams_and_also_mentions_past_events() {
     let ends = [EndReason::Closed, EndReason::Revoked, EndReason::Expired, EndReason::Stalled];
     let ends = ends.map(|reason| ended(40, reason, stream(7, 10, 1, 2)));
     for past in ends.into_iter().chain([refused(40, 7), forbidden(40, 7)]) {
@@ -138,7 +138,7 @@ fn a_verdict_prefers_open_streams_to_past_events_but_still_mentions_those() {
 }
 
 #[test]
-fn a_rejection_is_reported_as_the_cause_until_the_user_opens_another_stream() {
+fn a_missed_message_is_blamed_on_a_rejected_stream_until_the_user_opens_another() {
     let visit = ended(60, EndReason::Closed, stream(8, 50, 5, 5));
     for (time, cause) in [(40, Cause::OtherTopic), (70, Cause::TokenExpired)] {
         assert_eq!(with_present([refused(time, 7)], [stream(8, 50, 5, 5)]).cause, cause);
@@ -153,7 +153,7 @@ fn a_rejection_is_reported_as_the_cause_until_the_user_opens_another_stream() {
 }
 
 #[test]
-fn a_topic_stays_forbidden_while_the_token_of_an_open_stream_lacks_it() {
+fn a_missed_message_is_blamed_on_a_forbidden_topic_while_an_open_streams_token_lacks_access() {
     let causes = [Some(false), Some(true), None].map(|may_read| {
         let mut present = report([], [stream(8, 50, 5, 5)]);
         present.topic.as_mut().expect("a report").may_read = may_read;
@@ -171,7 +171,7 @@ fn a_user_who_was_subscribed_to_other_topics_is_not_reported_as_away() {
 }
 
 #[test]
-fn a_narrowed_stream_is_reported_as_the_cause_until_another_stream_replaces_it() {
+fn a_missed_message_is_blamed_on_a_stream_narrowed_by_its_token_until_another_replaces_it() {
     let narrowed = Event::Opened { stream: 50, asked: names([7, 8]), narrowed: Some(names([8])), after: None };
     let opened = Record { time: at(50), event: narrowed };
     let later = stream(9, 60, 5, 5);
@@ -254,7 +254,7 @@ fn a_rejected_publish_is_reported_only_if_it_came_after_the_newest_message() {
 }
 
 #[test]
-fn the_newest_message_is_uncertain_without_a_leader_or_while_the_outbox_fails() {
+fn diagnosing_the_newest_message_is_inconclusive_without_a_leader_or_while_the_outbox_fails() {
     assert_eq!(by_topic(|_, newest| newest.is_current = false).outcome, Outcome::Unknown);
     assert_eq!(by_topic(|_, newest| newest.is_outbox_failing = true).outcome, Outcome::Unknown);
 }
@@ -274,7 +274,7 @@ fn a_node_remembers_a_limited_number_of_rejected_publishes_and_reports_that_it_d
 }
 
 #[test]
-fn a_limit_is_not_reported_as_the_cause_if_the_user_had_a_stream_after_the_last_rejection() {
+fn a_missed_message_is_not_blamed_on_a_stream_limit_if_the_user_connected_after_the_last_rejection() {
     let refused_until = |time| {
         judge(|_, message, report| {
             (message.position, message.not_before) = (21.into(), at(300));
@@ -325,7 +325,7 @@ fn a_message_is_reported_as_not_sent_only_if_the_records_reach_back_to_its_time(
 }
 
 #[test]
-fn a_busy_user_loses_their_own_records_and_not_those_of_others() {
+fn a_user_over_the_history_limit_evicts_only_their_own_records() {
     let mut history = UserHistory::new(2 * USER_BYTES_MAX, at(0));
     history.add(&user(1), refused(1, 7));
     (2..2_000).for_each(|time| history.add(&user(0), refused(time, time)));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_limit_the_oldest_name_without_a_running_lookup_is_forgotten() {
+    fn a_full_dns_cache_evicts_the_oldest_name_without_a_running_lookup() {
         let mut now = Instant::now();
         let mut names = Names::new();
         names.request(NAME, now);

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn display_includes_the_direction() {
+    fn a_clock_offset_is_displayed_as_ahead_of_or_behind_cluster_time() {
         let cluster_time = Timestamp::from_millis(100_000_000);
         let offset = |clock_ms| ClockOffset::between(Timestamp::from_millis(clock_ms), cluster_time);
         assert_eq!(offset(108_999_999).to_string(), "2h 30m ahead of cluster time");

@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_result_is_one_line_with_the_same_meaning(text in "[\\[\\]{}:,\"\\\\ \n\r\t0-9a-zäe.+-]{0,40}") {
+        fn minified_json_is_one_line_and_parses_to_the_same_value(text in "[\\[\\]{}:,\"\\\\ \n\r\t0-9a-zäe.+-]{0,40}") {
             let parsed: Result<serde_json::Value, _> = serde_json::from_str(&text);
             match JsonText::parse(&text) {
                 Ok(json) => {

@@ -477,7 +477,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_and_types_survive_json(text in "\\PC{1,20}") {
+        fn any_topic_name_round_trips_through_message_json(text in "\\PC{1,20}") {
             prop_assume!(TopicName::parse(&text).is_ok());
             let mut line = String::new();
             message(&text, EventType::parse(&text).is_ok().then_some(&text)).write_json(Epoch::from_seed([0; 16]), &mut line);

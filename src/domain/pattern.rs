@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn useless_patterns_are_refused() {
+    fn malformed_or_reserved_patterns_are_refused() {
         for text in ["a*", "*a:b", "a:b*", "***", "a:***"] {
             assert_eq!(Pattern::parse(text), Err(PatternError::PartOfLevel), "{text}");
         }

@@ -171,7 +171,7 @@ mod tests {
     use crate::fuzz::Target;
 
     #[test]
-    fn a_placeholder_names_a_claim_with_any_punctuation() {
+    fn a_claim_name_in_a_placeholder_may_contain_punctuation() {
         for (text, claims, example) in [
             ("news", &[][..], "news"),
             ("org:{o.id}:**", &["o.id"], "org:x:**"),

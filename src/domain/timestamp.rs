@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_has_three_decimals_and_can_be_parsed() {
+    fn a_timestamp_round_trips_through_rfc3339_with_millisecond_precision() {
         let time = Timestamp::from_millis(1_795_246_380_007);
         assert_eq!(time.to_string(), "2026-11-21T07:33:00.007Z");
         assert_eq!(Timestamp::parse_rfc3339(&time.to_string()), Ok(time));

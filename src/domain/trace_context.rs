@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_may_have_more_fields() {
+    fn a_traceparent_of_a_later_version_is_accepted_even_with_extra_fields() {
         let context = TraceContext::parse(&format!("00-{TRACE}-{SPAN}-01"));
         assert_eq!(TraceContext::parse(&format!("cc-{TRACE}-{SPAN}-01")), context);
         assert_eq!(TraceContext::parse(&format!("cc-{TRACE}-{SPAN}-01-what-the-future-will-be-like")), context);

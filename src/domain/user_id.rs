@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_of_data_is_limited() {
+    fn presence_member_data_is_limited_to_1024_bytes() {
         let data =
             |bytes: usize| MemberData::new(JsonText::parse(&format!("\"{}\"", "x".repeat(bytes - 2))).expect("JSON"));
         assert!(data(1_024).is_ok());

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_keeps_the_application_busy_and_its_queue_wait_below_the_timeout() {
+    fn the_concurrency_limit_keeps_the_application_busy_and_its_queue_wait_below_the_timeout() {
         for nodes in [1, 3, 8] {
             let (rate, longest) = storm(nodes, 4, 100);
             assert!(rate >= 39 && longest < Duration::from_secs(3), "{nodes} nodes: {rate} a second, {longest:?}");
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_responses_lower_the_limit_unless_only_signed_in_users_are_slow() {
+    fn slow_responses_lower_the_concurrency_limit_unless_only_signed_in_users_are_slow() {
         for (slow_outcome, expected) in [(Outcome::Answered, CALLS_INITIAL / 2), (Outcome::Identified, CALLS_INITIAL)] {
             let now = Instant::now();
             let mut limit = AdaptiveLimit::new(now);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_falls_after_repeated_failures_and_when_it_is_not_in_use() {
+    fn the_concurrency_limit_falls_after_repeated_failures_and_resets_when_demand_is_low() {
         let now = Instant::now();
         let mut limit = AdaptiveLimit::new(now);
         let mut after = |outcomes: &[Outcome], demand| {

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_decrease_no_call_for_a_stream_starts_above_the_limit() {
+    async fn auth_calls_for_streams_get_no_permit_above_a_lowered_concurrency_limit() {
         let permits = Permits::new();
         let free_after = |permit: Permit<'_>| {
             permit.record(Outcome::Failed, 100);

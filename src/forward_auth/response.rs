@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_strictest_directive_counts() {
+    fn the_strictest_cache_control_directive_sets_the_max_age() {
         for (line, seconds) in [
             ("private", None),
             ("no-cache=\"set-cookie\"", None),

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_trusted_proxy_names_the_site() {
+    fn host_and_forwarded_headers_are_passed_on_only_from_a_trusted_proxy() {
         let sent = [("host", "app.example"), (X_FORWARDED_PROTO, "https"), (X_FORWARDED_HOST, "forged.example")];
         assert_eq!(check(&[], "http://app:8000", false, &sent), "- - - -");
         assert_eq!(check(&[], "http://app:8000", true, &sent), "app.example https app.example 443");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_only_chooses_among_the_configured_sites() {
+    fn client_headers_can_set_the_forwarded_host_only_to_a_configured_site() {
         let host = |sent: &[(&'static str, &str)]| {
             let found = check(&["https://*.app.example", "https://app.example"], "https://10.0.0.1", false, sent);
             found.split(' ').next().expect("a host").to_owned()

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_with_many_small_additions_ranks_first_among_thousands_of_users() {
+    fn a_user_with_many_small_writes_ranks_first_in_storage_growth_among_thousands_of_users() {
         let mut ranking = Ranking::default();
         for user in 0..10_000 {
             ranking.add(&user.to_string(), 10);

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loads_of_nodes_add_up_and_messages_count_once() {
+    fn cluster_load_sums_the_nodes_but_counts_replicated_messages_once() {
         let median_micros = Some(100);
         let p99_micros = Some(900);
         let expected =
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_overdue_after_five_seconds() {
+    fn the_lag_threshold_is_the_newest_message_position_of_five_seconds_ago() {
         assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).lag_threshold_position()), [0, 20, 100]);
     }
 }

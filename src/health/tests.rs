@@ -80,12 +80,12 @@ fn each_fault_is_one_event_when_it_begins_and_one_when_it_ends() {
 }
 
 #[test]
-fn an_election_or_a_late_reply_causes_no_event() {
+fn a_brief_election_or_a_late_reply_emits_no_health_event() {
     assert_eq!(events(&[("uuu", false, 3), ("uud", true, 1), ("uuu", true, 1), ("uud", true, 1)]), [""; 0]);
 }
 
 #[test]
-fn a_fault_stays_open_while_its_node_is_down() {
+fn a_nodes_lag_finding_is_not_resolved_while_the_node_is_down() {
     let events = events(&[("uub", true, 5), ("uud", true, 5), ("uub", true, 5), ("uuu", true, 1)]);
     assert_eq!(events[2..], ["Node 3 (n3) is back, after 5s.", "Node 3 has caught up, after 15s."]);
 }
@@ -102,14 +102,14 @@ fn only_the_last_events_are_kept() {
 }
 
 #[test]
-fn a_certificate_is_a_warning_in_its_last_week_and_critical_afterwards() {
+fn certificate_expiry_is_a_warning_in_the_last_week_and_critical_once_expired() {
     let day = |day: u64| Timestamp::default().plus(Duration::from_secs(day * 86_400));
     let status = |now| Finding::certificate(NodeId::new(1), "--tls-cert", day(10), day(now)).map(|found| found.status);
     assert_eq!([3, 4, 11].map(status), [None, Some(Severity::Warning), Some(Severity::Critical)]);
 }
 
 #[test]
-fn a_finding_of_a_newer_version_keeps_its_text() {
+fn a_health_finding_with_an_unknown_code_is_parsed_and_keeps_its_text() {
     let json = r#"{"code":"new","status":"warning","text":"New.","advice":"Act.","help":"faq","more":1}"#;
     let finding: Finding = serde_json::from_str(json).expect("a finding");
     assert_eq!((finding.code, &*finding.line()), (FindingCode::Other, "New. Act."));

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_fails_only_its_request() {
+    fn reading_a_missing_asset_returns_an_error_instead_of_panicking() {
         assert_eq!(asset!("console/", "missing.js").read(), Err(Problem::failed()));
     }
 }

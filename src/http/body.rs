@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_body_needs_a_token_that_is_still_valid_at_its_end() {
+    async fn a_slow_upload_is_rejected_if_its_token_is_revoked_before_it_ends() {
         assert_eq!(read_at(4_000, true).await, Err(ErrorCode::InvalidToken));
     }
 }

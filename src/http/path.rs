@@ -81,7 +81,7 @@ mod tests {
     use crate::http::routes::routes;
 
     #[test]
-    fn slashes_that_a_proxy_has_decoded_belong_to_the_name() {
+    fn slashes_that_a_proxy_has_decoded_in_a_path_parameter_are_encoded_again() {
         let paths = routes().map(|(path, _)| path);
         let encoded =
             |uri: &'static str| with_encoded_slashes(&Uri::from_static(uri), &paths).map(|uri| uri.to_string());

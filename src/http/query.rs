@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_utf8_is_refused_where_a_route_takes_it() {
+    fn invalid_utf8_in_a_query_parameter_is_refused_only_when_that_parameter_is_read() {
         let mut parameters = Parameters::parse("t=%ff&u=1&%ff=2");
         assert_eq!(parameters.take_all("t"), Err(invalid("t", "percent-encode it as UTF-8")));
         assert_eq!(parameters.take_one("u"), Ok(Some("1".to_owned())));

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_reader_loses_lines_but_blocks_nothing() {
+    fn a_stalled_log_reader_causes_dropped_lines_but_does_not_block_logging() {
         let (writer, lost, reader) = piped();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
         // The buffer holds 1,024 of these lines. The writer thread takes up to 1,024 more before it blocks on the pipe,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_without_a_reader_are_counted() {
+    fn log_lines_written_to_a_closed_pipe_are_counted_as_lost() {
         let (writer, lost, reader) = piped();
         drop(reader);
         log(&writer, b"one\n");

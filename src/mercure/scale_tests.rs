@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn a_url_pattern_is_found_by_every_topic_that_it_matches(
+    fn every_topic_that_a_url_pattern_matches_contains_the_index_words_of_the_pattern(
         pattern in r"(/|/a|1|/:x|/:y\?|\*|\{/a\}\?|\{1\}\*|\(a\|/1\)|-){1,4}",
         topics in prop::collection::vec("(/|a|1|-){0,5}", 50),
     ) {

@@ -75,7 +75,7 @@ pub(super) const CASES: &[(Syntax, &str, &[&str], &[&str])] = &[
 ];
 
 #[test]
-fn selectors_match_as_the_protocol_says_and_are_found_by_their_topics() {
+fn selectors_match_topics_as_the_protocol_specifies_and_the_selector_index_agrees() {
     for (syntax, text, matched, others) in CASES {
         let selector = parse(*syntax, text).expect("a selector");
         let mut index = SelectorIndex::default();
@@ -143,7 +143,7 @@ fn invalid_fields_are_refused_by_name() {
 }
 
 #[test]
-fn an_update_is_stored_and_sent_in_a_stable_form() {
+fn the_stored_headers_and_sse_encoding_of_an_update_are_stable() {
     let fields = [
         ("topic", "a"),
         ("topic", "b"),

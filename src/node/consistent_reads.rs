@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn reads_share_the_next_request_to_a_busy_leader() {
+    async fn reads_that_arrive_during_a_read_index_request_to_a_busy_leader_share_the_next_request() {
         assert_eq!(request_times(Duration::ZERO, [0, 1, 2, 50]).await, [0, 128, 128, 128]);
     }
 

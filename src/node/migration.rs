@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_comes_back_is_not_asked_again() {
+    fn a_stream_that_reconnects_during_rebalancing_is_not_asked_to_migrate_again() {
         let migrations = StreamMigrations::default();
         let (mut old, first) = (migrations.listen(), migrations.generation());
         migrations.begin(Vec::new(), MigrationScope::Surplus { count: 0, max_generation: Some(first) }, WINDOW);

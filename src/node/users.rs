@@ -242,7 +242,7 @@ mod tests {
     use crate::diagnosis::{Horizon, RefusedPublishes};
 
     #[test]
-    fn a_user_report_with_a_topic_report_is_compatible_with_older_versions() {
+    fn adding_a_topic_report_keeps_the_user_reply_encoding_backward_compatible() {
         let publishes = RefusedPublishes::new(false, Timestamp::default()).of(&TopicName::hub());
         let topic = Some(TopicReport { may_read: Some(true), publishes });
         let report = NodeReport { open: Vec::new(), unlisted: 7, records: Vec::new(), horizon: Horizon::Off, topic };

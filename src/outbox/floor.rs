@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_id_to_scan_advances_past_a_long_transaction_and_moves_back_when_that_ends() {
+    fn the_outbox_scan_start_passes_ids_of_a_long_transaction_and_rewinds_when_it_ends() {
         let mut floor = Floor::new();
         let mut now = Instant::now();
         let long = BTreeSet::from([Writer { name: "long".to_owned(), is_prepared: false }]);

@@ -219,7 +219,7 @@ fn take_last_position(node: &Node, topics: &mut BTreeSet<TopicName>) -> Position
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_reason_to_pause_the_outbox_has_a_time_limit_that_resets_when_the_webhook_recovers() {
+async fn each_outbox_backpressure_wait_has_a_time_budget_that_is_renewed_when_the_webhook_recovers() {
     let (webhook, reading) = watch::channel(Reading { is_overloaded: true, has_backlog: true, ..Reading::default() });
     let mut backpressure = WebhookBackpressure::new(Selection::default(), reading);
     let reasons = [Wait::Acknowledgement, Wait::Read];

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_prefetched_only_on_a_disk_that_handles_large_steps() {
+    fn reads_are_prefetched_only_after_the_disk_has_proved_fast() {
         let mut state = State { is_log_active: true, ..State::default() };
         let now = Instant::now();
         state.record_step(Direction::Write, now, Duration::ZERO, MIB);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_written_and_read_in_steps() {
+    fn paced_writes_sync_incrementally_and_paced_reads_return_the_same_bytes() {
         let pacer = Pacer::for_shared_disk();
         let bytes: Vec<u8> = (0..251).cycle().take(5 * STEP_BYTES_MIN).collect();
         let mut writer = pacer.writer(tempfile::tempfile().expect("a file"));

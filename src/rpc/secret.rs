@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_trimmed_and_bounded() {
+    fn a_secret_is_trimmed_of_whitespace_and_must_have_16_to_4096_bytes() {
         let tag = |bytes: &[u8]| Secret::new(bytes).map(|secret| secret.key().tag(&[b"x"]));
         assert_eq!(tag(b" 0123456789abcdef\r\n").expect("16 bytes"), tag(b"0123456789abcdef").expect("16 bytes"));
         assert!(matches!(tag(b" 0123456789abcde\n"), Err(SecretError::TooShort { len_bytes: 15 })));

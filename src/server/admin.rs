@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_is_private_and_replaces_a_stale_one() {
+    async fn the_admin_socket_is_owner_only_and_replaces_only_a_stale_socket() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("admin.sock");
         let (listener, file) = listen(&path).expect("free");

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_that_of_the_container_or_of_a_parent_group() {
+    fn the_memory_limit_is_read_from_the_own_or_a_parent_cgroup() {
         let stat = "anon 850\nfile 150\n";
         assert_eq!(check("0::/\n", &[("memory.max", "1000\n"), ("memory.stat", stat)]), Some((850, 1000)));
         let nested =
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_counts() {
+    fn the_lowest_cgroup_memory_limit_applies() {
         let stat = "anon 850\n";
         for (max, high) in [("max", "900"), ("1000", "900"), ("900", "1000")] {
             let files = [("memory.max", max), ("memory.high", high), ("memory.stat", stat)];
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_tmpfs_and_what_the_kernel_can_not_free_are_counted() {
+    fn memory_usage_includes_sockets_tmpfs_and_unreclaimable_kernel_memory() {
         for kernel in ["kernel 90\nslab_unreclaimable 30", "kernel_stack 10\npagetables 10\nslab_unreclaimable 30"] {
             let stat = format!("anon 100\nfile 350\nshmem 300\nsock 400\nslab_reclaimable 40\n{kernel}\n");
             assert_eq!(check("0::/\n", &[("memory.max", "1000"), ("memory.stat", &stat)]), Some((850, 1000)));

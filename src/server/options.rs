@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_of_the_library_are_those_of_the_settings() {
+    fn default_http_options_and_limits_match_the_default_config() {
         let config = Config::default();
         let options = http_options(&config, None, config.listen).expect("options");
         let http::Options { message_bytes_max, replay_bytes_max, write_timeout, .. } = http::Options::default();

@@ -39,7 +39,7 @@ mod tests {
     use crate::domain::NodeId;
 
     #[test]
-    fn the_file_is_written_and_removed() {
+    fn the_ready_file_holds_the_startup_report_as_json_and_only_a_regular_file_is_removed() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("ready");
         let address = "127.0.0.1:7375".parse().expect("an address");

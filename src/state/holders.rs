@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_user_with_the_most_items_loses_one_only_if_they_have_at_least_two_more_than_the_newcomer(steps in prop::collection::vec(("[a-d]", 0..12_u64), 0..60)) {
+        fn fair_eviction_picks_the_largest_holder_only_if_it_has_at_least_two_more_rows_than_the_newcomer(steps in prop::collection::vec(("[a-d]", 0..12_u64), 0..60)) {
             let (mut holders, mut model) = (RowsByHolder::default(), BTreeMap::<u64, String>::new());
             for (name, row_id) in steps {
                 if let Some(holder) = model.remove(&row_id) {

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_halve_the_batch_before_they_lengthen_the_pause_and_successes_restore_it() {
+    fn failures_halve_the_batch_size_before_backing_off_and_successes_restore_the_size() {
         let mut pace = Pace::new();
         let limits = [(100, 1), (50, 1), (25, 1), (13, 1), (7, 1), (4, 1), (2, 1), (1, 1), (1, 2), (1, 4), (1, 8)];
         for (parts, seconds) in limits.into_iter().chain([(1, 16), (1, 32), (1, 60), (1, 60)]) {

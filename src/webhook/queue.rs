@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_comes_before_all_messages_of_its_batch() {
+    fn a_gap_event_starts_a_new_webhook_batch() {
         let contents = [message(1), gap(1), gap(1), message(1), Content::Progress];
         assert_eq!(batches(queue(contents)), [(None, 1, 1), (GAP, 0, 2), (GAP, 1, 5)]);
     }
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_outage_leaves_one_gap() {
+    fn consecutive_lost_messages_are_merged_into_one_gap_event() {
         let mut queue = queue([]);
         for position in 1..=1_000 {
             queue.extend(vec![Event { id: at(position), content: message(1) }]);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_message_becomes_a_gap_and_a_skipped_gap_is_dropped() {
+    fn skipping_a_queued_message_turns_it_into_a_gap_event_and_skipping_that_drops_it() {
         let [mut once, mut twice] = [(); 2].map(|()| queue([message(1), message(1)]));
         once.skip();
         assert_eq!(batches(once), [(Some(Reason::Skipped), 1, 2)]);

@@ -32,7 +32,7 @@ fn a_killed_log_keeps_all_that_it_acknowledged() {
 
 #[test]
 #[ignore = "slow"]
-fn a_killed_store_holds_the_last_acknowledged_commit_or_the_one_under_way() {
+fn a_killed_store_reopens_at_the_last_acknowledged_commit_or_the_one_in_progress() {
     check_kills::<StoreWorkload<MixedRowSizes>>(20);
 }
 

@@ -45,7 +45,7 @@ fn every_alert_has_a_section_in_the_operations_guide() {
 }
 
 #[test]
-fn every_finding_has_an_alert() {
+fn every_health_finding_has_a_prometheus_alert() {
     // These alerts read the metric that the finding comes from.
     let by_metric = [
         ("no_quorum", "ReplNoLeader"),

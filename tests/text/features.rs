@@ -25,7 +25,7 @@ fn features(arguments: &str) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn tests_and_benchmark_add_only_harmless_features_to_the_dependencies() {
+fn dev_dependencies_and_the_benchmark_enable_only_allowlisted_extra_cargo_features() {
     let users = features("--package repl --edges normal,no-proc-macro");
     let tests = features("--workspace --edges normal,dev,no-proc-macro");
     let added: Vec<_> = users.iter().flat_map(|(package, features)| tests[package].difference(features)).collect();

@@ -182,7 +182,7 @@ const OWNERS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn modules_import_only_what_they_may() {
+fn modules_import_only_allowed_modules_and_external_crates() {
     check_all(check);
 }
 
@@ -334,7 +334,7 @@ fn a_downward_import_passes() {
 }
 
 #[test]
-fn a_module_may_reexport_only_its_own_part_of_compat() {
+fn a_module_may_reexport_only_the_compat_submodule_of_the_same_name() {
     let violation = "src/state/mod.rs:1: `state` must not import `compat`";
     check_sample(check, "src/state/mod.rs", "pub use crate::compat::state::*;", &[]);
     check_sample(check, "src/broker/frame.rs", "pub use crate::compat::frame::*;", &[]);
@@ -343,7 +343,7 @@ fn a_module_may_reexport_only_its_own_part_of_compat() {
 }
 
 #[test]
-fn an_external_crate_outside_its_owner_is_found() {
+fn using_a_restricted_external_crate_outside_its_allowed_modules_is_reported() {
     let violation = "src/node/mod.rs:1: `node` must not use `openraft`, only [\"consensus\"] may";
     check_sample(check, "src/node/mod.rs", "use openraft::Raft;", &[violation]);
     check_sample(check, "src/node/mod.rs", "fn f(raft: &openraft::Raft) {}", &[violation]);
@@ -356,7 +356,7 @@ fn an_external_crate_outside_its_owner_is_found() {
 const HTTP_FOLDERS: [(&str, &[&str]); 2] = [("limits", &[]), ("server", &["limits"])];
 
 #[test]
-fn the_folders_of_http_import_one_way() {
+fn http_submodules_import_only_their_allowed_siblings() {
     for (folder, allowed) in HTTP_FOLDERS {
         let prefix = format!("src/http/{folder}/");
         for file in tracked_files().iter().filter(|file| file.starts_with(&prefix)) {

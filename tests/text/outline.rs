@@ -19,7 +19,7 @@ fn the_pages_of_the_manual_have_their_headings() {
 }
 
 #[test]
-fn the_first_page_leads_to_every_page_of_the_menu() {
+fn the_docs_home_page_links_to_every_page_of_the_manual() {
     let home = Page::read("docs/README.md");
     let linked: Vec<String> = home.links().map(|(_, target)| home.follow(target).0).collect();
     let missing: Vec<_> = MANUAL.iter().skip(1).filter(|page| !linked.contains(page)).collect();

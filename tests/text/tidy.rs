@@ -30,7 +30,7 @@ const MAY_SLEEP: [&str; 4] = [
 const LOOKUPS: [&str; 5] = [".get(\"", ".get_mut(\"", ".pointer(", ".pointer_mut(", "clippy::indexing_slicing"];
 
 #[test]
-fn the_sources_are_tidy() {
+fn sources_have_no_planning_notes_overlong_files_test_sleeps_or_untyped_json_lookups() {
     check_all(check);
 }
 
@@ -91,7 +91,7 @@ fn check_lookups(file: &str, code: &str) -> Violations {
 }
 
 #[test]
-fn a_command_that_looks_up_a_field_by_name_is_found() {
+fn an_untyped_json_field_lookup_in_cli_code_is_reported() {
     for code in [r#"node["id"]"#, r#"nodes()?["id"]"#, r#"node.get("id")"#, r#"node.pointer("/id")"#] {
         check_sample(check, "src/cli/a.rs", code, &["src/cli/a.rs:1: commands read JSON into the types of `api`"]);
     }

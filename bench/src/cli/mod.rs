@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_system_is_found_by_its_name() {
+    fn each_benchmarked_system_is_parsed_from_its_name() {
         for system in System::ALL {
             assert_eq!(System::parse(system.name()), Some(system));
             assert!(system.fans_out() || system.stores_messages(), "{system:?}");

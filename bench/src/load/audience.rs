@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_expects_only_its_own_messages_and_numbers_them_without_gaps() {
+    fn round_robin_messages_are_renumbered_per_topic_without_sequence_gaps() {
         for (topics, publishers) in [(1, 3), (4, 4), (6, 4), (7, 3), (2, 8)] {
             for topic in 0..topics {
                 let share = Share::new(topic, topics, publishers);

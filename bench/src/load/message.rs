@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_the_given_length_and_contains_its_publisher_and_its_time() {
+    fn a_payload_has_the_given_length_and_contains_its_sequence_tag_and_send_time() {
         for len in [80, 150, 5_000] {
             let codec = PayloadCodec::new(len);
             for sent_us in [0, 7, 1_234_567, u64::MAX / 10] {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_value_is_noticed() {
+    fn a_corrupt_payload_fails_to_decode() {
         let codec = PayloadCodec::new(80);
         let good = event(&codec, 1_000);
         let start = good.find(BEGIN).expect("a value");

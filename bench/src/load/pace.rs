@@ -14,7 +14,7 @@ use super::window::Window;
 /// What a publisher waits for before its next message, besides the response to its previous one.
 #[derive(Clone, Debug)]
 pub(crate) enum Pace {
-    /// The publisher waits for nothing else.
+    /// The publisher sends its next message as soon as it has that response.
     ClosedLoop,
     /// The publisher waits for a free slot in the window of undelivered messages.
     Window(Arc<Window>),

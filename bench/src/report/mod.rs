@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_short_and_grouped() {
+    fn numbers_are_rounded_and_formatted_with_thousands_separators() {
         let shown = [0.0, 0.128, 9.5, 12.34, 99.0, 123.4, 1_234.0, 12_345_678.9].map(number);
         assert_eq!(shown, ["0.00", "0.13", "9.50", "12.3", "99.0", "123", "1,234", "12,345,679"]);
         assert_eq!(["-123", "-1234"].map(grouped), ["-123", "-1,234"]);

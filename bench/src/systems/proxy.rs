@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_configuration_of_the_manual_gets_all_nodes_and_keeps_no_example_address() {
+    fn proxy_configs_from_the_manual_get_the_real_node_addresses_instead_of_the_examples() {
         let manual = fs::read_to_string(Proxy::MANUAL).unwrap();
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let nodes: Vec<_> = (40_001..=40_008).map(address).collect();

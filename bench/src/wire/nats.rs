@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_do_not_depend_on_how_the_stream_is_split() {
+    fn nats_messages_are_parsed_regardless_of_chunk_boundaries() {
         let stream = b"INFO {}\r\nPONG\r\nMSG bench 1 7\r\n{\"x\":1}\r\nMSG bench 1 2\r\n{}\r\n";
         for size in 1..=stream.len() {
             let (mut frames, mut seen) = (Frames::default(), Vec::new());

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn events_do_not_depend_on_how_the_stream_is_split() {
+    fn sse_events_are_parsed_regardless_of_chunk_boundaries() {
         let chunked: String = CHUNKS.iter().map(|chunk| format!("{:x}\r\n{chunk}\r\n", chunk.len())).collect();
         let expected = ["repl.", "repl.", "repl.ready", "id: k-2\ndata: {\"x\":1}\n\n", "id: k-3\ndata: null\n\n"];
         let mut compressed = GzEncoder::new(Vec::new(), Compression::default());

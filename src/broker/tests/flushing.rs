@@ -64,7 +64,7 @@ fn a_fast_subscriber_gets_the_next_batch_only_when_the_others_are_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_subscriber_delays_only_one_round_by_at_most_the_flush_timeout() {
+async fn a_stalled_subscriber_delays_only_one_flush_by_at_most_the_flush_timeout() {
     for stalled_selection in ["a", "a b"] {
         let mut fixture = Fixture::new();
         fixture.run_timer();
@@ -124,7 +124,7 @@ async fn after_a_round_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Sub
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_round_with_many_messages_is_followed_by_a_delay() {
+async fn a_flush_cycle_with_many_messages_is_followed_by_a_coalescing_delay() {
     for slow_topics in ["a", "a b"] {
         let (mut fixture, mut quick, mut slow) = after_a_round_of_2_ms(8, slow_topics).await;
         let begun = tokio::time::Instant::now();
@@ -142,7 +142,7 @@ async fn a_round_with_many_messages_is_followed_by_a_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_round_with_few_messages_is_followed_by_no_delay() {
+async fn a_flush_cycle_with_few_messages_skips_the_coalescing_delay() {
     for slow_topics in ["a", "a b"] {
         let (_fixture, mut quick, mut slow) = after_a_round_of_2_ms(7, slow_topics).await;
         assert_eq!(drain(&mut quick).len(), 7);
@@ -151,7 +151,7 @@ async fn a_round_with_few_messages_is_followed_by_no_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_round_is_followed_by_no_delay() {
+async fn a_long_flush_cycle_skips_the_coalescing_delay() {
     let (mut fixture, _quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
     tokio::time::advance(flush_timeout() / 2).await;
     fixture.publish(&["a"; 8]);
@@ -159,7 +159,7 @@ async fn a_long_round_is_followed_by_no_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_ends_when_the_round_times_out() {
+async fn the_coalescing_delay_ends_at_the_flush_timeout() {
     let (mut fixture, mut quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
     let begun = tokio::time::Instant::now();
     fixture.publish(&["a"; 8]);
@@ -171,7 +171,7 @@ async fn a_delay_ends_when_the_round_times_out() {
 }
 
 #[test]
-fn a_subscriber_that_leaves_does_not_delay_the_round() {
+fn a_dropped_subscription_does_not_delay_the_next_flush() {
     for leaving in ["a", "a b", "a x:*"] {
         let mut fixture = Fixture::new();
         let wakes = Arc::new(WakeCounter::default());
@@ -236,7 +236,7 @@ async fn many_subscribers_are_woken_by_the_timer_not_inline() {
 }
 
 #[test]
-fn a_subscription_that_has_not_begun_to_read_delays_no_round() {
+fn a_subscription_that_has_not_begun_to_read_does_not_delay_flushes() {
     let mut fixture = Fixture::new();
     let mut active = fixture.subscribe("a");
     let _in_history = ["a", "a b"].map(|selection| fixture.subscribe(selection));
@@ -248,7 +248,7 @@ fn a_subscription_that_has_not_begun_to_read_delays_no_round() {
 }
 
 #[tokio::test]
-async fn the_timer_ends_when_the_last_handle_is_gone() {
+async fn the_flush_timer_task_ends_when_the_broker_and_its_subscriptions_are_dropped() {
     let mut fixture = Fixture::new();
     let timer = tokio::spawn(fixture.timer.take().expect("not spawned").run());
     let subscription = fixture.subscribe("a");

@@ -39,7 +39,7 @@ fn a_new_subscription_by_pattern_gets_messages_of_topics_that_already_exist() {
 }
 
 #[test]
-fn name_and_pattern_for_one_topic_deliver_it_once() {
+fn a_message_that_matches_by_both_name_and_pattern_is_delivered_once() {
     let mut fixture = Fixture::new();
     let mut subscription = fixture.subscribe_and_drain("a * ** b:*");
     fixture.publish(&["a", "b:1"]);
@@ -86,7 +86,7 @@ fn subscribers_see_the_deletion_of_a_topic_and_its_messages_once_it_is_recreated
 }
 
 #[test]
-fn a_pattern_sees_the_deletion_of_a_topic_without_messages() {
+fn a_pattern_subscriber_sees_the_deletion_of_an_empty_topic() {
     let mut fixture = Fixture::new();
     let mut subscription = fixture.subscribe_and_drain("*");
     fixture.producer.deliver(&[fixture.deleted("old")]);
@@ -94,7 +94,7 @@ fn a_pattern_sees_the_deletion_of_a_topic_without_messages() {
 }
 
 #[test]
-fn a_pattern_does_not_collect_short_lived_topics() {
+fn a_pattern_subscription_does_not_leak_logs_of_deleted_topics() {
     let mut fixture = Fixture::new();
     let mut subscription = fixture.subscribe("session:*");
     for number in 0..50 {
@@ -167,7 +167,7 @@ fn long_pattern(stars: usize) -> String {
 }
 
 #[test]
-fn thousands_of_pattern_shapes_share_few_logs_and_fall_behind_on_a_possible_match() {
+fn patterns_over_the_limit_share_prefix_logs_whose_subscribers_fall_behind_on_a_prefix_match() {
     let mut fixture = Fixture::new();
     let all: Vec<_> = (0..4_096).map(long_pattern).collect();
     let mut long: Vec<_> = all.chunks(256).map(|patterns| fixture.subscribe_and_drain(&patterns.join(" "))).collect();
@@ -188,7 +188,7 @@ fn thousands_of_pattern_shapes_share_few_logs_and_fall_behind_on_a_possible_matc
 }
 
 #[test]
-fn hundreds_of_patterns_stay_within_the_memory_budget_because_the_longest_fall_behind() {
+fn subscribers_of_the_longest_patterns_fall_behind_to_keep_buffer_memory_bounded() {
     const BUDGET: usize = 1 << 20;
     let mut fixture = Fixture::with(BrokerOptions { budget_bytes_max: BUDGET, ..without_delays() });
     let mut long: Vec<_> = (0..500).map(|stars| fixture.subscribe_and_drain(&long_pattern(stars))).collect();
@@ -224,7 +224,7 @@ fn a_subscription_that_is_dropped_leaves_nothing_behind() {
 }
 
 #[test]
-fn an_empty_selection_gets_nothing() {
+fn a_subscription_without_topics_or_patterns_gets_no_messages() {
     let mut fixture = Fixture::new();
     let mut subscription = fixture.subscribe("");
     assert!(poll(&mut subscription).is_pending());

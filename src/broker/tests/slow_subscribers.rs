@@ -61,7 +61,7 @@ async fn stalled_pattern_subscribers_leave_buffer_space_for_a_slow_subscriber() 
 }
 
 #[test]
-fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
+fn buffers_are_freed_once_all_subscribers_have_read_all_messages() {
     let mut fixture = Fixture::new();
     let mut subscriptions = ["a", "a b", "*", "** *"].map(|selection| fixture.subscribe(selection));
     for round in 0..3 {
@@ -74,7 +74,7 @@ fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn frames_that_were_all_read_while_pending_are_not_kept() {
+async fn frames_that_all_subscribers_read_before_the_flush_are_freed() {
     let mut fixture = Fixture::new();
     fixture.run_timer();
     let mut multi_log = fixture.subscribe("a b");
@@ -133,7 +133,7 @@ async fn many_topics_with_one_stalled_subscriber_each_stay_within_the_budget() {
 }
 
 #[test]
-fn a_reset_makes_every_subscription_fall_behind() {
+fn every_subscription_falls_behind_when_the_broker_jumps_to_a_snapshot_position() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
     let mut subscriptions = ["a", "a b", "*", "x:*", "* **"].map(|selection| fixture.subscribe(selection));
@@ -162,7 +162,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
 }
 
 #[test]
-fn a_subscription_made_after_a_reset_begins_there() {
+fn a_new_subscription_starts_at_the_snapshot_position_that_the_broker_jumped_to() {
     let mut fixture = Fixture::new();
     fixture.producer.reset(Position::new(7));
     fixture.last = 7;

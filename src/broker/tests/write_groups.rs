@@ -99,7 +99,7 @@ async fn after_three_messages(fixture: &mut Fixture, selection: &str, count: usi
 }
 
 #[tokio::test]
-async fn write_groups_take_over_from_the_second_message_if_a_topic_has_enough_subscribers() {
+async fn write_groups_deliver_all_but_the_first_message_if_a_topic_has_enough_subscribers() {
     for (count, by_group) in [(SUBSCRIBERS_MIN - 1, 0), (SUBSCRIBERS_MIN, 2), (2 * SUBSCRIBERS_PER_GROUP_MAX + 1, 2)] {
         let mut fixture = Fixture::new();
         let subscribers = after_three_messages(&mut fixture, "a", count).await;
@@ -109,7 +109,7 @@ async fn write_groups_take_over_from_the_second_message_if_a_topic_has_enough_su
 }
 
 #[tokio::test]
-async fn groups_dissolve_under_load() {
+async fn subscribers_leave_their_write_group_when_a_batch_has_several_messages_or_is_large() {
     for (topics, bytes) in [(["a", "a"].as_slice(), 0), (&["a"], 5_000)] {
         let mut fixture = Fixture::new();
         let subscribers = after_three_messages(&mut fixture, "a", SUBSCRIBERS_MIN).await;
@@ -122,7 +122,7 @@ async fn groups_dissolve_under_load() {
 }
 
 #[tokio::test]
-async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
+async fn members_of_a_lagging_write_group_resume_from_their_last_delivered_position() {
     let mut fixture = Fixture::new();
     let subscribers = after_three_messages(&mut fixture, "a", SUBSCRIBERS_MIN).await;
     fixture.producer.reset(Position::new(10));

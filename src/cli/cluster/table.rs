@@ -192,7 +192,7 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
     }
 
     #[test]
-    fn the_command_for_another_node_is_shown() {
+    fn the_join_command_for_a_new_node_is_shown_with_its_future_role() {
         let (document, text) = how_to_join(&cluster(&["up"]), None);
         assert!(text.contains("  repl --join a:7376\n\nIt will vote"));
         assert_eq!(document, json!({ "command": "repl --join a:7376", "votes": true }));

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_private_and_read_back() {
+    fn the_contexts_file_round_trips_and_has_owner_only_permissions() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("repl/contexts.toml");
         assert_eq!(Contexts::read(&path).expect("none yet"), Contexts::default());
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_to_the_file_is_kept() {
+    fn writing_the_contexts_file_through_a_symlink_keeps_the_symlink() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (file, link) = (directory.path().join("kept.toml"), directory.path().join("contexts.toml"));
         fs::write(&file, "").expect("written");

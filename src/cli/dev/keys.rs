@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_keys_are_ignored() {
+    fn keyboard_shortcuts_are_parsed_and_other_keys_are_ignored() {
         let keys = *b"19aq0\nx";
         let parsed = keys.map(Key::parse);
         let expected = [Some(Key::Node(1)), Some(Key::Node(9)), Some(Key::Add), Some(Key::Quit), None, None, None];

@@ -54,12 +54,12 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn an_entry_survives_encoding() {
+fn a_log_entry_round_trips_through_encode_and_decode() {
     assert_eq!(Entry::decode(&entry().encode()), Ok(entry()));
 }
 
 #[test]
-fn joining_encoded_commands_gives_the_same_bytes() {
+fn an_entry_built_from_pre_encoded_commands_has_the_same_bytes_as_one_encoded_directly() {
     let Entry { time, key_window: dedup_window, quotas, commands } = entry();
     let forwarded: Vec<EncodedCommand> = commands
         .iter()
@@ -146,7 +146,7 @@ fn invalid_entries_are_refused() {
 }
 
 #[test]
-fn the_released_read_methods_return_the_same_results_as_before() {
+fn deprecated_state_machine_read_methods_stay_backward_compatible() {
     let name = |text| TopicName::parse(text).expect("a name");
     let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
     let two = TopicSettings::from(crate::domain::Retention { max_messages: 2, ..Default::default() });

@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_snapshot_export_is_kept_after_a_chunk_times_out_but_dropped_if_attempts_read_nothing() {
+    async fn a_snapshot_export_outlives_a_chunk_timeout_but_is_dropped_if_unread_for_its_ttl() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(dir.path()).expect("an empty store");
         let rows = (0..40_u8).map(|number| Change::Put { key: vec![number], value: vec![number; 60_000] });

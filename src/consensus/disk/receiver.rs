@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_verified_snapshot_offer_detects_missing_messages_in_advance() {
+    async fn only_a_verified_snapshot_offer_detects_missing_segment_files_before_the_transfer() {
         let mut fixture = Fixture::new().await;
         for file in std::fs::read_dir(fixture.dir.path().join("leader/segments")).expect("a directory") {
             let file = file.expect("a file");

@@ -192,7 +192,7 @@ mod tests {
     use crate::consensus::types::SnapshotMeta;
 
     #[tokio::test]
-    async fn a_receiver_keeps_its_snapshot_alive_while_its_import_is_busy_but_not_while_it_hangs() {
+    async fn a_snapshot_receiver_sends_keep_alives_while_its_import_is_busy_but_not_while_it_hangs() {
         for is_replaying in [true, false] {
             // The test plays the thread, which takes no chunks from its full queue.
             let (chunks, _queue) = mpsc::channel(1);

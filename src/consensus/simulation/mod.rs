@@ -404,7 +404,7 @@ fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
 
 #[test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-fn ephemeral_nodes_come_go_hang_and_return_while_the_voters_fail() {
+fn simulated_ephemeral_nodes_leave_are_removed_and_rejoin_while_voters_fail() {
     let dir = tempfile::tempdir().expect("a directory");
     let library = build_preload_library(dir.path());
     let has_all_fates = |seed: u64| {
@@ -416,7 +416,7 @@ fn ephemeral_nodes_come_go_hang_and_return_while_the_voters_fail() {
 
 #[test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-fn a_lying_disk_is_detected() {
+fn the_simulation_detects_a_disk_that_ignores_fsync() {
     let dir = tempfile::tempdir().expect("a directory");
     let library = build_preload_library(dir.path());
     let broken =

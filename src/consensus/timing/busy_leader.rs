@@ -132,7 +132,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn the_slowdown_ends_after_the_cooldown_or_with_the_lease_but_not_while_replies_are_late() {
+    async fn the_leader_clock_slowdown_ends_a_cooldown_after_the_last_late_reply_or_when_the_lease_expires() {
         for (late_until, lease_until, expected_end) in [(0, 60, 10), (20, 60, 30), (0, 2, 2), (5, 0, 6)] {
             let began = Instant::now();
             let seconds = || began.elapsed().as_secs();

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_double_with_each_term_that_fails() {
+    fn the_election_timeout_doubles_with_each_failed_term_up_to_a_limit() {
         assert_eq!(
             [0, 1, 2, 4, u32::MAX].map(|failed| election_timeout_factor(ms(120), ms(1), failed)),
             [1, 2, 4, 16, 16]
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_lasts_until_an_entry_of_its_last_term_is_committed() {
+    fn the_election_backoff_is_reset_only_by_a_commit_in_the_latest_term() {
         let backoff = ElectionBackoff::new(ms(120));
         [3, 3, 5].into_iter().for_each(|term| backoff.record_vote(term, Duration::ZERO));
         backoff.record_commit(3);

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_is_followed_after_a_hundredth_of_the_jump() {
+    fn a_wall_clock_jump_is_accepted_once_it_has_lasted_a_hundredth_of_its_size() {
         let mut leader = Leader::starting_after(true_boot_time());
         leader.lead(35 * SECOND, |time| time.plus(HOUR));
         assert_eq!(leader.seconds_ahead(), 0);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_since_the_last_entry_is_not_a_jump() {
+    fn a_long_gap_since_the_last_entry_is_not_mistaken_for_a_clock_jump() {
         let mut leader = Leader::starting_after(true_boot_time().minus(YEAR));
         leader.lead(SECOND, |time| time);
         assert_eq!(leader.seconds_ahead(), 0);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_within_a_millisecond_do_not_stop_a_log_that_is_ahead() {
+    fn log_time_that_is_ahead_still_advances_when_entries_are_under_a_millisecond_apart() {
         let mut leader = Leader::starting_after(true_boot_time().plus(YEAR));
         let started = leader.log;
         for _ in 0..10_000 {
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_are_kept_whichever_clock_is_wrong() {
+    fn a_ttl_keeps_its_duration_whether_the_wall_clock_or_log_time_is_wrong() {
         for log in [true_boot_time(), true_boot_time().plus(3 * HOUR), true_boot_time().plus(YEAR)] {
             let mut leader = Leader::starting_after(log);
             for skew in [Timestamp::plus, Timestamp::minus] {

@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slower_clock_continues_from_where_it_was() {
+    fn the_raft_clock_does_not_jump_when_its_rate_changes() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut clock = Clock::REAL;

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_longest_stall_is_remembered_for_ten_seconds_and_then_the_next_longest() {
+    async fn the_longest_timer_stall_of_the_last_ten_seconds_is_reported() {
         let stalls = RecentStalls(Mutex::default());
         let mut longest_ms = Vec::new();
         for stall_ms in [5, 100, 400, 50, 200, 0, 0, 0, 0] {

@@ -379,7 +379,7 @@ mod tests {
     use crate::storage::Store;
 
     #[tokio::test]
-    async fn a_vote_does_not_wait_behind_entries() {
+    async fn a_vote_request_uses_the_control_channel_so_it_does_not_queue_behind_entries() {
         let dir = tempfile::tempdir().expect("a directory");
         let [own, other] = [1, 2].map(endpoint);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

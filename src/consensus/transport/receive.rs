@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_fetched_from_a_former_leader() {
+    async fn a_snapshot_fetch_is_aborted_or_refused_once_its_leaders_term_has_ended() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let silent_source = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_has_no_leadership_to_transfer_and_does_not_wait() {
+    async fn a_leadership_transfer_returns_immediately_on_a_follower() {
         let dir = tempfile::tempdir().expect("a directory");
         let timing = Timing { election_min: TEST_TIMEOUT, election_max: 2 * TEST_TIMEOUT, ..Timing::default() };
         let consensus = start_first_node(dir.path(), timing, None).await;

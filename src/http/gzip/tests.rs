@@ -99,7 +99,7 @@ fn streams_share_fragments_once_they_have_the_same_dictionary() {
 }
 
 #[test]
-fn compression_reveals_a_secret_only_to_a_guess_in_the_same_topic() {
+fn compressed_size_leaks_a_secret_only_within_the_same_non_inbox_topic() {
     let (secret, wrong) = (event(1, 2_000), event(2, 2_000));
     // Whether the right guess takes far fewer bytes than a wrong one.
     let is_betrayed = |chunks: &dyn Fn(&str) -> Vec<Chunk>| {
@@ -118,7 +118,7 @@ fn compression_reveals_a_secret_only_to_a_guess_in_the_same_topic() {
 }
 
 #[test]
-fn texts_with_the_same_checksum_get_their_own_fragments() {
+fn texts_with_colliding_crc32_do_not_share_a_cached_fragment() {
     let texts = [b"plumless", b"buckeroo"];
     assert_eq!(crc32fast::hash(texts[0]), crc32fast::hash(texts[1]));
     assert_ne!(

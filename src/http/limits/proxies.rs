@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_the_last_address_that_is_not_trusted() {
+    fn the_client_ip_is_the_last_forwarded_address_that_is_not_a_trusted_proxy() {
         for (name, value, expected) in [
             (X_FORWARDED_FOR, "192.0.2.1", "192.0.2.1"),
             (X_FORWARDED_FOR, "6.6.6.6, 192.0.2.1:80, 10.1.1.1", "192.0.2.1:80"),

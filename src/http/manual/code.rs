@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_a_title_and_the_colours_of_its_language() {
+    fn a_heredoc_file_is_rendered_with_a_caption_and_syntax_highlighting() {
         let script = "cat >>a.py <<'END'\nimport é\nEND\n";
         let html = html("sh", script);
         let (shown, collapsed) = html.split_once("<details>").expect("two parts");

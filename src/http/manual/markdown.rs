@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_lead_to_the_manual_or_are_removed() {
+    fn relative_links_are_rewritten_to_manual_urls_or_removed() {
         let file = "docs/reference/http.md";
         for (link, expected) in [
             ("problems.md", Some("/docs/problems")),

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_separated_from_commands() {
+    fn a_shell_script_is_split_into_commands_and_heredoc_files() {
         let script = "mkdir a && cat >'a/[b].js' <<'END'\none\nEND\ncat >>c.py <<'END'\n  two\nEND\nrun\n";
         let expected = [
             ScriptSection::Commands("mkdir a"),

@@ -96,7 +96,7 @@ mod tests {
     use crate::http::ErrorCode;
 
     #[test]
-    fn parameters_that_others_add_are_ignored() {
+    fn cache_busting_tracking_and_other_unrelated_query_parameters_are_ignored() {
         let others = "_ cb v t ts _t rnd time cache nocache sw-cache ngsw-bypass utm_source fbclid padding evs_preamble \
                       user_id from form state preference";
         for name in others.split(' ').chain([""]) {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_refused_under_any_name() {
+    fn a_token_in_the_query_string_is_refused_under_any_parameter_name() {
         let jwt = "eyJhbGciOiJIUzI1NiJ9.e30.x";
         for (name, value) in [("token", "x"), ("Access_Token", "x"), ("authorization", ""), ("s", jwt)] {
             let code = reject_token_or_misspelling(name, value.as_bytes()).map_err(|problem| problem.error_code());

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_streams_through_a_proxy_count_for_their_clients() {
+    fn proxied_streams_count_against_the_per_address_limit_of_the_client_not_the_proxy() {
         let admission = Arc::new(Admission::new(&Limits { connections_per_address_max: 4, ..Limits::default() }));
         let (proxy, _admitted) = connect(&admission, Remote { rate_limit_ip: None, ..remote(1) }).expect("not limited");
         let open =
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_get_only_part_of_the_total_and_per_address_limits() {
+    fn part_of_the_total_and_per_address_connection_limits_is_reserved_for_non_stream_requests() {
         let admission = |connections_max, connections_per_address_max| {
             let limits = Limits { connections_max, connections_per_address_max, ..Limits::default() };
             Arc::new(Admission::new(&limits))

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_a_stream_is_recognized_by_what_it_accepts() {
+    fn a_stream_request_is_recognized_by_the_get_method_and_its_accept_header() {
         let asks = |method: &str, accept: &str| {
             asks_for_stream(format!("{method} / HTTP/1.1\r\nAccept: {accept}\r\n\r\n").as_bytes())
         };

@@ -202,7 +202,7 @@ mod tests {
     const STALL: Duration = Duration::from_secs(30);
 
     #[tokio::test]
-    async fn a_timeout_of_the_kernel_counts_as_a_stall() {
+    async fn a_tcp_user_timeout_marks_the_connection_as_stalled() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let _client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("a connection");
         let (server, _) = listener.accept().await.expect("the client");

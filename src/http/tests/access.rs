@@ -127,7 +127,7 @@ async fn without_permission_the_response_is_the_same_whether_a_topic_exists_or_n
 }
 
 #[tokio::test]
-async fn creating_a_topic_requires_the_right_to_manage_it_and_reveals_nothing() {
+async fn creating_a_topic_requires_the_manage_permission_and_a_refusal_hides_whether_it_exists() {
     let api = Api::with_auth(&["mine:1", "secret"]).await;
     let create = async |name: &str| {
         let body = serde_json::json!({ "name": name }).to_string();
@@ -141,7 +141,7 @@ async fn creating_a_topic_requires_the_right_to_manage_it_and_reveals_nothing() 
 }
 
 #[tokio::test]
-async fn a_stream_with_too_many_narrowed_patterns_is_told_the_limit() {
+async fn a_stream_whose_token_narrows_it_to_too_many_patterns_gets_an_error_that_states_the_limit() {
     let api = Api::with_auth(&[]).await;
     let query: String = (0..171).map(|number| format!("&match=*:{number}")).collect();
     let response = api.get_as(&token(&[], &["a:*", "b:*", "c:*"], &[], false), &format!("/sse?{query}")).await;
@@ -275,7 +275,7 @@ async fn an_invalid_token_is_refused_by_every_route() {
 }
 
 #[tokio::test]
-async fn a_cookie_counts_only_for_pages_of_this_origin_and_of_configured_ones() {
+async fn cookie_authentication_is_accepted_only_from_the_same_origin_or_configured_cors_origins() {
     let cors_origins = ["https://app.example", "null"].map(|origin| Origin::parse(origin).expect(origin)).to_vec();
     let api = Api::with(Options { cors_origins, ..options() }).await;
     let cookie = format!("a=b; __Secure-repl_token={}", token(&[], &[], &["**"], false));
@@ -357,7 +357,7 @@ async fn a_stream_ignores_unrelated_credentials() {
 }
 
 #[tokio::test]
-async fn the_valid_one_of_several_token_cookies_counts_unless_there_are_two_users() {
+async fn the_valid_token_among_several_cookies_is_used_but_tokens_of_two_users_are_refused() {
     let api = Api::with_auth(&["a"]).await;
     let good = token(&[], &["a"], &[], false);
     let expired = sign(&UnsignedToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });

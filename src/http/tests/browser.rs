@@ -25,7 +25,7 @@ async fn check_origins(api: &Api, admitted: &[&str], refused: &[&str]) {
 }
 
 #[tokio::test]
-async fn only_pages_of_this_machine_are_allowed_by_default() {
+async fn cors_allows_only_loopback_origins_by_default() {
     let local =
         ["http://localhost", "http://localhost:3000", "https://localhost", "http://127.0.0.1:8080", "https://[::1]:1"];
     let foreign = [
@@ -59,7 +59,7 @@ async fn a_wildcard_allows_any_origin() {
 }
 
 #[tokio::test]
-async fn apps_and_extensions_can_be_configured() {
+async fn custom_scheme_origins_of_apps_and_browser_extensions_can_be_allowed_for_cors() {
     let named = ["capacitor://localhost", "chrome-extension://abcdefghijklmnopabcdefghijklmnop"];
     let cors_origins = named.map(|origin| Origin::parse(origin).expect(origin)).to_vec();
     let api = Api::with(Options { cors_origins, ..Options::default() }).await;
@@ -92,7 +92,7 @@ async fn a_preflight_allows_the_headers_that_it_asks_for() {
 }
 
 #[tokio::test]
-async fn on_loopback_a_request_for_another_host_is_misdirected() {
+async fn a_loopback_only_server_refuses_requests_with_an_unknown_host_header() {
     let api = Api::start().await;
     let send = async |api: &Api, host: &str| {
         let request = with_headers(request(Method::GET, "/livez", ""), &[("host", host)]);

@@ -93,7 +93,7 @@ async fn each_event_can_be_inflated_at_once_and_compression_is_shared_only_withi
 }
 
 #[tokio::test]
-async fn only_those_who_ask_for_gzip_and_accept_it_get_it() {
+async fn gzip_is_used_only_with_both_the_compress_parameter_and_accept_encoding() {
     let api = Api::with_topics(&["t", "inbox:ada"]).await;
     api.post_lines("/topics/t", (0..50).map(line).collect::<String>()).await;
     let (page, bytes) = inflate(api.handle(accepting_gzip("/topics/t/messages?compress=gzip")).await).await;

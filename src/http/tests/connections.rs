@@ -21,7 +21,7 @@ async fn connections_beyond_the_limit_are_closed_until_another_one_ends() {
 }
 
 #[tokio::test]
-async fn streams_leave_connections_for_other_requests_and_are_told_to_reconnect() {
+async fn the_stream_limit_reserves_connections_for_other_requests_and_excess_streams_get_a_retry_delay() {
     let server = Server::with(Limits { connections_max: 8, ..Limits::default() }).await;
     let mut streams = Vec::new();
     for _ in 0..6 {

@@ -48,7 +48,7 @@ async fn gates(cors_origins: Vec<Origin>) -> [StartupGate; 2] {
 }
 
 #[tokio::test]
-async fn no_route_repeats_an_oversized_part_of_a_request() {
+async fn no_route_echoes_oversized_request_input_in_its_response() {
     // These pages are large whatever the request is.
     let is_page = |route: &str| matches!(route, "/metrics" | "/openapi.json");
 
@@ -85,7 +85,7 @@ async fn a_response_does_not_keep_the_buffer_of_its_request() {
 }
 
 #[tokio::test]
-async fn an_abbreviated_error_keeps_its_advice() {
+async fn a_truncated_error_message_still_names_the_expected_field() {
     let api = Api::start().await;
     let response = api.post("/topics/t", format!(r#"{{"{}":1}}"#, "€".repeat(1_000))).await;
     assert!(response.text().contains("€…€") && response.text().contains("`value`"), "{}", response.text());

@@ -123,7 +123,7 @@ async fn messages_that_are_evicted_while_a_replay_continues_after_a_gap_cause_a_
 }
 
 #[tokio::test]
-async fn a_deletion_during_a_replay_is_a_gap_in_its_topic_alone() {
+async fn deleting_a_topic_during_a_replay_reports_a_gap_only_for_that_topic() {
     let api = Api::with_stored(&["a", "b"]).await;
     let (mut body, mut text) = api.replaying("match=*").await;
     api.keep("a", 95).await;

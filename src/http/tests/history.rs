@@ -32,7 +32,7 @@ async fn read_all(api: &Api, query: &str, cursor: &str) -> Vec<Vec<u64>> {
 }
 
 #[tokio::test]
-async fn pages_follow_each_other_in_both_directions() {
+async fn history_can_be_paginated_forwards_and_backwards() {
     let api = with_values(1..=5).await;
     assert_eq!(read_all(&api, "", "after").await, [vec![1, 2, 3, 4, 5]]);
     assert_eq!(read_all(&api, "limit=2", "after").await, [vec![1, 2], vec![3, 4], vec![5]]);
@@ -65,7 +65,7 @@ async fn a_cursor_from_another_epoch_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_page_of_large_messages_ends_early() {
+async fn a_history_page_is_capped_at_4_mib_and_the_next_page_has_the_rest() {
     let api = Api::with_topics(&["t"]).await;
     let line = format!("{{\"value\":\"{}\"}}\n", "x".repeat(60_000));
     for _ in 0..2 {

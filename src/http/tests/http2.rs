@@ -122,7 +122,7 @@ async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
 
 /// With a connection each, and all on one: the broker writes for the former, and only queues for the latter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_of_a_popular_topic_get_every_byte_once_however_they_read() {
+async fn fast_and_paused_streams_of_a_popular_topic_get_every_message_exactly_once() {
     let (server, mut shared) = start(Limits { write_stall_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
     let mut streams = Vec::new();
     for _ in 0..SUBSCRIBERS_MIN {
@@ -261,7 +261,7 @@ async fn read_silently(server: &Server) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_ping_goes_out_with_a_heartbeat_and_its_timeout_outlasts_the_next_one() {
+async fn a_ping_is_sent_with_a_heartbeat_and_times_out_only_after_the_next_heartbeat() {
     let read = read_silently(&Server::with(Limits::default()).await).await;
     let frame_at = |bytes: &[u8]| match bytes {
         [0, 0, 8, 6, 0, 0, 0, 0, 0] => Some("ping"),
@@ -272,7 +272,7 @@ async fn a_ping_goes_out_with_a_heartbeat_and_its_timeout_outlasts_the_next_one(
 }
 
 #[tokio::test]
-async fn the_streams_of_a_client_that_answers_no_ping_have_stalled() {
+async fn a_ping_timeout_closes_the_streams_of_a_client_and_reports_them_as_stalled() {
     let server = Server::with(Limits::default()).await;
     read_silently(&server).await;
     server.wait_for_metric("repl_http_streams 0").await;

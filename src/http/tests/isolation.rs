@@ -101,7 +101,7 @@ async fn writing_to_inboxes_does_not_reveal_them_and_creating_them_is_rate_limit
 }
 
 #[tokio::test]
-async fn per_user_limits_name_their_settings_and_do_not_apply_to_a_service() {
+async fn per_user_limit_errors_name_their_setting_and_service_tokens_are_exempt() {
     let limits = || Options {
         creation_rates: RateLimiter::for_creations(1),
         publish_rates: RateLimiter::for_publishes(1),
@@ -132,7 +132,7 @@ async fn per_user_limits_name_their_settings_and_do_not_apply_to_a_service() {
 }
 
 #[tokio::test]
-async fn a_token_with_an_unknown_claim_is_refused_by_its_name() {
+async fn a_token_with_an_unknown_claim_is_refused_and_the_error_names_the_claim() {
     let claims = json!({ "exp": new_token().expires_at.as_millis() / 1_000, "repl": { "servce": true } });
     let key = jsonwebtoken::EncodingKey::from_secret(SECRET);
     let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("a token");

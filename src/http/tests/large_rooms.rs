@@ -35,7 +35,7 @@ fn listed(text: &str) -> usize {
 }
 
 #[tokio::test]
-async fn streams_share_the_bytes_of_a_list_while_other_rooms_change() {
+async fn streams_share_the_buffers_of_a_member_list_even_if_presence_changes_in_another_topic() {
     let api = with_room().await;
     api.post("/topics", r#"{"name":"other","presence":true}"#).await;
     let _members = join(&api, 0..100).await;
@@ -90,7 +90,7 @@ async fn successive_versions_of_a_member_list_share_most_of_their_memory() {
 }
 
 #[tokio::test]
-async fn a_member_list_is_complete_through_the_library_and_while_the_node_stops() {
+async fn a_member_list_is_not_truncated_by_the_library_api_or_by_a_shutdown() {
     let api = with_room().await;
     let _members = join(&api, 0..100).await;
     let mut request = StreamRequest::new(Selection::default(), Encoding::Full, Start::Now);

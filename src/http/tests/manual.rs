@@ -62,7 +62,7 @@ async fn the_search_index_links_to_every_section() {
 }
 
 #[tokio::test]
-async fn every_page_and_anchor_of_a_release_leads_somewhere() {
+async fn links_to_released_manual_pages_and_anchors_still_resolve() {
     let api = Api::start().await;
     let released = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/released/manual.txt"));
     let mut broken = Vec::new();
@@ -92,7 +92,7 @@ async fn the_pictures_of_the_pages_are_served() {
 }
 
 #[tokio::test]
-async fn every_code_redirects_to_its_explanation() {
+async fn every_error_code_url_redirects_to_its_section_of_the_manual() {
     let api = Api::start().await;
     let problems = page(&api, "/docs/problems").await;
     for code in ErrorCode::ALL.iter().map(|code| code.as_str()) {

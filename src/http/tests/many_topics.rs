@@ -20,7 +20,7 @@ fn refusal(response: &TestResponse) -> Value {
 }
 
 #[tokio::test]
-async fn lines_are_stored_next_to_each_other_and_a_retry_stores_nothing() {
+async fn a_multi_topic_batch_is_stored_at_consecutive_positions_and_its_retry_is_deduplicated() {
     let api = Api::with_topics(&["a", "b"]).await;
     let body =
         lines([("a", "k"), ("b", "k"), ("a", "l")].map(
@@ -75,7 +75,7 @@ async fn the_first_invalid_line_determines_the_error_and_nothing_is_stored() {
 }
 
 #[tokio::test]
-async fn each_line_needs_the_rights_that_it_would_need_alone() {
+async fn each_line_of_a_batch_needs_the_same_permissions_as_a_single_publish() {
     let api = Api::with_auth(&["mine", "readable", "secret", "inbox:bob"]).await;
     let token = token(&["mine", "missing", "inbox:bob"], &["readable"], &[], false);
     for (line, code) in [

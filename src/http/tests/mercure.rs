@@ -187,7 +187,7 @@ async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
 }
 
 #[tokio::test]
-async fn the_wildcards_of_a_stream_are_limited() {
+async fn the_selectors_of_a_stream_may_have_at_most_128_wildcards() {
     let api = Api::with_hub(hub()).await;
     for (count, status) in [(128, 200), (129, 400)] {
         let query: String = (0..count).map(|number| format!("topic={number}%7Ba,b%7D&")).collect();
@@ -209,7 +209,7 @@ async fn a_slow_subscriber_catches_up_from_history_without_private_updates() {
 }
 
 #[tokio::test]
-async fn tokens_of_both_versions_are_checked() {
+async fn the_hub_validates_mercure_0_x_and_1_x_tokens() {
     let api = Api::with_hub(hub()).await;
     let legacy = Api::with_hub(Hub { policy: HubPolicy { legacy_tokens: true, ..hub().policy }, ..hub() }).await;
     let v1 = |kind, claim: &str, value: Value| {

@@ -40,7 +40,7 @@ impl Drop for StreamThread {
 }
 
 #[tokio::test]
-async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publishes() {
+async fn an_overloaded_node_sheds_new_streams_with_a_retry_delay_and_still_accepts_publishes() {
     let thread = StreamThread::start();
     let api = Api::with_node(Options::default(), |node| node.fan_out = thread.handle()).await;
     api.post("/topics", r#"{"name":"t"}"#).await;
@@ -82,7 +82,7 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
 }
 
 #[tokio::test]
-async fn a_delivery_overtakes_the_stream_requests_of_new_connections() {
+async fn message_delivery_has_priority_over_parsing_the_stream_requests_of_new_connections() {
     const CLIENTS: usize = 40;
     let thread = StreamThread::start();
     let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
@@ -133,7 +133,7 @@ async fn a_stopping_node_answers_a_request_that_still_waits_to_be_parsed() {
 }
 
 #[tokio::test]
-async fn an_http_2_connection_that_has_published_does_not_wait_for_the_threads_of_streams() {
+async fn after_its_first_publish_an_http_2_connection_can_publish_while_stream_threads_are_busy() {
     let thread = StreamThread::start();
     let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;

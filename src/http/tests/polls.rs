@@ -74,7 +74,7 @@ async fn a_wait_parameter_that_is_not_a_duration_is_ignored() {
 }
 
 #[tokio::test]
-async fn a_deletion_ends_the_current_poll_but_not_the_next_one() {
+async fn deleting_a_topic_ends_the_current_long_poll_but_the_next_poll_waits() {
     let api = Api::with_topics(&["news"]).await;
     let mut poller = Poller::start(&api, "topic=news").await;
     api.delete("/topics/news").await;
@@ -106,7 +106,7 @@ async fn a_poll_has_only_the_changes_of_presence_since_the_last_one() {
 }
 
 #[tokio::test]
-async fn the_history_of_a_user_lists_their_polls_as_one_stream() {
+async fn the_connection_history_of_a_user_lists_consecutive_polls_as_one_stream() {
     let api = Api::with_topics(&["news"]).await;
     let mut poller = Poller::start(&api, "topic=news&as=ada").await;
     let first = api.post("/topics/news", r#"{"value":0}"#).await.at("/id");

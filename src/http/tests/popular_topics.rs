@@ -46,7 +46,7 @@ fn values(body: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn all_streams_end_with_their_topic() {
+async fn closing_a_topic_ends_all_its_streams_after_the_final_message() {
     let (server, clients) = subscribed().await;
     server.api.post("/topics/t", r#"{"value":"second"}"#).await;
     // `end` closes the topic.
@@ -57,7 +57,7 @@ async fn all_streams_end_with_their_topic() {
 }
 
 #[tokio::test]
-async fn clients_that_pause_get_every_byte_once() {
+async fn clients_that_pause_reading_get_every_message_exactly_once() {
     let (server, clients) = subscribed().await;
     // Each small enough to be written directly, together more than the sockets and the broker buffer.
     let published: Vec<_> = (0..300).map(|number| format!("{number:x>3500}")).collect();

@@ -95,7 +95,7 @@ async fn a_proxy_can_request_presence_rechecks_with_a_header() {
 }
 
 #[tokio::test]
-async fn watchers_get_the_members_and_then_each_change() {
+async fn presence_watchers_get_the_member_list_and_then_each_join_and_leave() {
     let api = with_room().await;
     let (mut watcher, text) = open(&api, "/sse?presence=room&user=ada").await;
     let [roster, ada] = presence(&text).try_into().expect("two events");
@@ -122,7 +122,7 @@ async fn watchers_get_the_members_and_then_each_change() {
 }
 
 #[tokio::test]
-async fn members_and_users_can_be_requested() {
+async fn the_presence_endpoints_list_the_members_of_a_topic_and_the_topics_of_a_user() {
     let api = with_room().await;
     api.post("/topics", r#"{"name":"plain"}"#).await;
     let (mut watcher, _) = open(&api, "/sse?presence=room").await;
@@ -235,7 +235,7 @@ async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
 }
 
 #[tokio::test]
-async fn joins_and_leaves_reach_the_log_that_a_policy_names() {
+async fn joins_and_leaves_are_published_to_the_presence_log_topic_set_by_a_policy() {
     let api = Api::start().await;
     api.put("/policies/comings", r#"{"autoCreate":true}"#).await;
     let policy = api.put("/policies/job%3A*", r#"{"presence":true,"presenceLog":"comings"}"#).await;

@@ -58,7 +58,7 @@ async fn untraced_response(problem: impl Into<Problem>) -> TestResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_code_has_its_golden_response() {
+async fn every_error_code_has_a_response_that_matches_its_golden_file() {
     let api = Api::with_topics(&["t"]).await;
     api.post("/topics/t", r#"{"value":1,"key":"used"}"#).await;
     let broken = futures_util::stream::iter([Err::<Bytes, _>(io::Error::from(io::ErrorKind::ConnectionReset))]);

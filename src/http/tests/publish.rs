@@ -233,7 +233,7 @@ async fn a_message_that_its_topic_could_not_keep_is_refused_and_evicts_nothing()
 }
 
 #[tokio::test]
-async fn the_last_message_ends_its_topic_and_the_stream() {
+async fn a_message_with_the_end_flag_closes_its_topic_and_ends_the_stream() {
     let api = Api::with_topics(&["chat"]).await;
     let first = api.post("/topics/chat", r#"{"value":1}"#).await.at("/id");
     let stream = api.get_raw("/topics/chat/sse?after=earliest", None).await.into_body();

@@ -21,7 +21,7 @@ fn message(key: &str) -> Value {
 }
 
 #[tokio::test]
-async fn only_what_is_stored_counts_against_a_quota() {
+async fn failed_duplicate_and_unretained_publishes_do_not_count_against_a_quota() {
     let api = with_quotas().await;
     let volatile = json!({ "name": "volatile", "retention": { "maxMessages": 0 } });
     api.post_as(&token(&[], &[], &["**"], false), "/topics", &volatile).await;
@@ -40,7 +40,7 @@ async fn only_what_is_stored_counts_against_a_quota() {
 }
 
 #[tokio::test]
-async fn every_way_to_create_a_topic_counts() {
+async fn explicit_and_automatic_topic_creation_both_count_against_the_daily_topic_quota() {
     let api = with_quotas().await;
     let ada = token(&[], &[], &["own:*"], false);
     let line = |topic: &str| format!("{}\n", json!({ "topic": topic, "value": 1 }));
@@ -104,7 +104,7 @@ async fn backends_have_no_quotas() {
 }
 
 #[tokio::test]
-async fn only_operators_learn_who_has_filled_the_cluster() {
+async fn only_operators_see_which_users_filled_the_storage_of_the_cluster() {
     let api = Api::with_node(with_inboxes(), |node| node.total_bytes_max = Some(1_050)).await;
     api.post_as(&token_of("mallory", &[]), "/topics/inbox:ada", &message("a")).await;
     let cause = r#"users who stored the most: "mallory" (1.0 KiB); topics that grew most: "inbox:ada" (1.0 KiB)"#;

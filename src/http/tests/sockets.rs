@@ -324,7 +324,7 @@ async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
 }
 
 #[tokio::test]
-async fn an_open_stream_is_never_idle() {
+async fn the_idle_timeout_does_not_close_an_open_stream() {
     let server =
         Server::with(Limits { idle_timeout: SHORT_TIMEOUT, head_timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
     let mut stream = server.connect().await;

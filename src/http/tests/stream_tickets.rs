@@ -79,7 +79,7 @@ async fn a_ticket_never_allows_more_or_lives_longer_than_its_token() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_ticket_expires_and_the_ticket_is_invalid() {
+async fn an_expired_ticket_ends_its_stream_and_is_refused_afterwards() {
     let api = Api::with_auth(&["a"]).await;
     let body = serde_json::json!({ "topics": ["a"], "lifeSeconds": SHORT_TIMEOUT.as_secs() }).to_string();
     let text = ticket(&api, &token(&[], &["a"], &[], false), &body).await;
@@ -127,7 +127,7 @@ async fn publish_as_admin(api: &Api) {
 }
 
 #[tokio::test]
-async fn only_admins_can_revoke_and_exactly_one_thing_at_a_time() {
+async fn a_revocation_requires_an_admin_and_exactly_one_token_or_subject() {
     let api = Api::with_auth(&[]).await;
     let send = async |token: &str, body: &str| {
         api.send_as(token, json(Method::POST, "/revocations", body.to_owned())).await.code()

@@ -93,7 +93,7 @@ async fn last_event_id_in_a_header_or_a_polyfill_parameter_overrides_the_after_p
 }
 
 #[tokio::test]
-async fn only_permanent_errors_get_an_error_status() {
+async fn a_stream_request_gets_an_error_status_only_for_permanent_errors_such_as_an_invalid_query() {
     let api = Api::with_topics(&["t"]).await;
     let many = "topic=t&".repeat(257);
     for (query, code) in [

@@ -53,7 +53,7 @@ async fn a_topic_is_inspected_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn all_topics_that_match_are_changed_or_deleted() {
+async fn bulk_update_and_bulk_delete_apply_to_all_topics_that_match_a_pattern() {
     let api = Api::with_topics(&["orders:1", "orders:2", "orders:2:items", "other"]).await;
     let changed =
         api.patch("/topics?match=orders%3A*", r#"{"retention":{"maxMessages":1},"expireAfterSeconds":60}"#).await;
@@ -166,7 +166,7 @@ async fn settings_have_a_size_limit() {
 }
 
 #[tokio::test]
-async fn operators_see_health_metrics_and_the_cluster() {
+async fn the_health_cluster_and_metrics_endpoints_report_the_state_of_the_node() {
     let api = Api::with_topics(&["t"]).await;
     assert_eq!(api.get("/livez").await.text(), "{\"status\":\"alive\"}\n");
     assert_eq!(api.get("/readyz").await.text(), "{\"status\":\"ready\"}\n");
@@ -216,7 +216,7 @@ async fn a_misspelt_path_does_not_create_a_topic_of_that_name() {
 }
 
 #[tokio::test]
-async fn a_change_of_many_topics_is_refused_while_no_checkpoint_would_fit() {
+async fn a_bulk_topic_update_is_refused_while_the_disk_has_no_space_for_a_checkpoint() {
     let node = Api::with_topics(&["user:1"]).await.app().node.clone();
     let mut app = app_of(node.clone(), Options::default());
     app.options.write_timeout = SHORT_TIMEOUT;

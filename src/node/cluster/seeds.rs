@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_and_unknown_names_stay_as_they_are() {
+    async fn seed_resolution_leaves_ip_addresses_and_unresolvable_hostnames_unchanged() {
         let seeds = ["127.0.0.1:7376", "nowhere.invalid:7376"].map(|seed| Seed::Address(seed.to_owned()));
         let found = resolve(&seeds).await;
         assert_eq!(found.into_iter().collect::<Vec<_>>(), ["127.0.0.1:7376", "nowhere.invalid:7376"]);

@@ -145,7 +145,7 @@ fn capacity(step_cost: Duration, duration: Duration) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() {
+async fn at_ten_times_its_capacity_a_node_keeps_its_throughput_and_bounds_run_queue_latency() {
     let duration = 10 * SECOND;
     for (stage, step_cost, stream_threads) in [
         (AdmissionStage::Handshake, MS, 1),
@@ -167,7 +167,7 @@ async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_clients_get_a_bounded_share_of_the_cpu_during_an_import() {
+async fn new_clients_get_a_bounded_share_of_the_cpu_while_other_work_saturates_the_node() {
     let duration = 10 * SECOND;
     for (stage, percent) in [(AdmissionStage::Handshake, 20..=30), (AdmissionStage::OpenStream, 10..=15)] {
         let capacity = capacity(MS, duration);
@@ -178,7 +178,7 @@ async fn new_clients_get_a_bounded_share_of_the_cpu_during_an_import() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn next_to_a_busy_topic_new_clients_get_most_of_the_cpu_and_scheduling_rounds_stay_short() {
+async fn next_to_a_busy_topic_new_clients_get_most_of_the_cpu_and_run_queue_latency_stays_low() {
     let duration = 10 * SECOND;
     for stage in [AdmissionStage::Handshake, AdmissionStage::OpenStream] {
         let load = Load { shared_readers: 200, shared_rate: 200, ..Load::storm(stage, MS, duration) };
@@ -210,7 +210,7 @@ async fn on_a_node_that_keeps_up_new_clients_delay_messages_by_at_most_250_ms() 
 }
 
 #[test]
-fn the_usable_threads_follow_the_cores_that_the_process_gets() {
+fn the_estimate_of_usable_threads_tracks_the_cpu_cores_available_to_the_process() {
     let mut rounds = RecentRounds::default();
     for (free_cores, expected_threads) in [(64.0, 64), (0.25, 1), (3.8, 8)] {
         for _ in 0..2_000 {
@@ -280,7 +280,7 @@ async fn no_client_is_shed_after_its_handshake_even_if_handshakes_are_cheaper_th
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_cost_of_a_client_is_known_even_if_the_cpu_clock_ticks_every_10_ms() {
+async fn the_cpu_cost_per_client_is_estimated_accurately_even_if_the_cpu_clock_ticks_every_10_ms() {
     let queue = Overload::new(1).streams;
 
     // On average, a tick falls on one in 100 clients.
@@ -316,7 +316,7 @@ async fn waiting_requests_have_a_memory_limit_and_free_it_when_they_give_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delivery_overtakes_a_flood_of_rejections() {
+async fn message_delivery_has_priority_over_rejecting_a_flood_of_stream_requests() {
     let overload = Arc::new(without_budget());
     let (rejections, mut rejection_count) = watch::channel(0);
     let mut clients = JoinSet::new();
@@ -338,7 +338,7 @@ async fn a_delivery_overtakes_a_flood_of_rejections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_never_gets_a_turn_is_rejected_before_its_client_gives_up() {
+async fn a_stream_request_stuck_in_the_parse_queue_is_rejected_within_10_seconds() {
     let overload = without_budget();
     let mut stalled: Vec<_> = (0..100).map(|_| Box::pin(overload.wait_to_parse())).collect();
     assert!(stalled.iter_mut().all(|request| request.as_mut().now_or_never().is_none()));
@@ -382,7 +382,7 @@ async fn the_retry_delay_of_shed_streams_follows_the_rate_at_which_streams_are_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_rounds_count_as_service_time_but_pauses_do_not() {
+async fn the_measured_admission_interval_includes_slow_scheduling_but_not_process_pauses() {
     for (rounds_ms, interval_ms) in [([2, 2, 2, 2], 2), ([2, 6_000, 2, 3_000], 2), ([2_000; 4], 1_500)] {
         let overload = without_budget();
         let mut clients: Vec<_> = (0..10).map(|_| Box::pin(overload.admit_stream(1))).collect();
@@ -403,7 +403,7 @@ async fn slow_rounds_count_as_service_time_but_pauses_do_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_report_has_the_wait_of_the_oldest_pending_user() {
+async fn the_overload_report_has_the_wait_time_of_the_oldest_pending_user() {
     let overload = Overload::new(2);
     let mut pending = Vec::new();
     for _ in 0..3 {
@@ -418,7 +418,7 @@ async fn the_report_has_the_wait_of_the_oldest_pending_user() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_for_clients_to_return_grows_with_the_length_of_the_overload() {
+async fn the_longer_an_overload_lasts_the_longer_shed_clients_are_expected_to_reconnect() {
     let overload = Overload::new(2);
     for (storm_seconds, return_time) in [(100, RETURN_LONG), (0, RETURN_SHORT), (10, 30 * SECOND)] {
         for _ in 0..=storm_seconds {
@@ -446,7 +446,7 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overload_and_long_retry_delays_end_promptly_but_shed_users_are_still_expected_back() {
+async fn the_overload_state_and_retry_delay_reset_quickly_but_shed_clients_are_still_expected_back() {
     let overload = Overload::new(2);
     overload.schedule_retry(RETRY_DELAY_MAX, RETURN_SHORT);
     overload.admit_stream(1).await.expect("the budget is full");

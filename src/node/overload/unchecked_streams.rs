@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unchecked_streams_delay_leaves_by_at_most_two_minutes() {
+    async fn deferred_session_checks_delay_presence_leaves_by_at_most_two_minutes() {
         let streams = UncheckedStreams::default();
         assert_eq!(check_sessions_for(&streams, SECOND).await, None);
 
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_continues_while_a_client_reconnects_and_ends_when_it_can_be_back() {
+    async fn presence_leaves_stay_delayed_after_an_unchecked_stream_closes_until_it_had_time_to_reconnect() {
         let streams = UncheckedStreams::default();
         drop(streams.track());
         assert_eq!(check_sessions_for(&streams, 5 * SECOND).await, Some(5));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn leaves_continue_while_the_application_hangs() {
+    async fn deferred_session_checks_do_not_delay_presence_leaves_while_the_auth_backend_hangs() {
         let streams = UncheckedStreams::default();
         let _stream = streams.track();
         assert_eq!(streams.longest_wait(), None);

@@ -500,14 +500,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hub_subscription_ends_at_once_without_waiting_for_expiry() {
+    async fn a_mercure_subscriber_leaves_presence_immediately_on_disconnect() {
         let presence = LocalPresence::default();
         drop(presence.join(presence_user("ada"), None, vec![TopicName::hub()], Duration::ZERO));
         assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_changes_of_the_hub_are_taken_in_the_order_in_which_they_happened() {
+    async fn mercure_presence_changes_are_reported_in_chronological_order() {
         let presence = LocalPresence::default();
         let subscribe = |id| presence.join(presence_user(id), None, vec![TopicName::hub()], Duration::ZERO);
         drop(subscribe("old"));

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_session_check_that_is_not_needed_removes_its_recheck() {
+    async fn a_deferred_session_check_triggers_a_reconnect_only_if_it_is_still_needed() {
         for is_needed in [true, false] {
             let check = DeferredSessionCheck::due_after(async move { is_needed });
             let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));

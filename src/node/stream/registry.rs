@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_is_registered_while_it_is_open_and_numbers_are_not_reused() {
+    async fn a_stream_is_registered_while_it_is_open_and_stream_ids_are_not_reused() {
         let registry = Arc::<StreamRegistry>::default();
         let numbers = |after| registry.page_after(after).into_iter().map(|(id, _)| id).collect::<Vec<_>>();
         let [one, two] = [register(&registry), register(&registry)];

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_a_presence_snapshot_only_if_it_missed_a_change_over_a_minute_old() {
+    fn catch_up_sends_a_presence_snapshot_only_if_the_client_missed_a_change_over_a_minute_old() {
         let mut machine = Machine::new();
         let with_ada = join(&mut machine, "ada", 0);
         let with_bob = join(&mut machine, "bob", 30_000);

@@ -38,7 +38,7 @@ fn urls_are_read_as_libpq_and_other_drivers_do() {
 }
 
 #[test]
-fn a_timeout_is_at_least_two_seconds_and_never_endless() {
+fn connect_timeout_is_at_least_two_seconds_and_zero_or_negative_counts_as_unset() {
     for (text, seconds) in [("", None), ("0", None), ("-1", None), ("1", Some(2)), ("30", Some(30))] {
         let (parameters, _) = read(&format!("postgres://db?connect_timeout={text}")).expect(text);
         assert_eq!(parameters.timeout().expect(text), seconds.map(Duration::from_secs));
@@ -46,7 +46,7 @@ fn a_timeout_is_at_least_two_seconds_and_never_endless() {
 }
 
 #[test]
-fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
+fn remote_databases_default_to_verified_tls_and_localhost_to_no_tls_unless_the_url_overrides_it() {
     let check = |expected: Option<Trust>, urls: &str| {
         for rest in urls.split_whitespace() {
             let (parameters, hosts) = read(&format!("postgres://{rest}")).expect(rest);
@@ -80,7 +80,7 @@ fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
 }
 
 #[test]
-fn an_error_names_the_parameter() {
+fn a_database_url_error_names_the_invalid_parameter() {
     for pair in "colour=x sslcrl=x ssl=x sslaccept=x sslfactory=x sslcert=x connect_timeout=x port=1,2 hostaddr=::1,::1"
         .split(' ')
     {

@@ -129,7 +129,7 @@ async fn call_thrice(change: Change) -> (usize, usize) {
 }
 
 #[tokio::test]
-async fn a_proxy_that_changes_nothing_is_not_noticed() {
+async fn calls_succeed_through_a_proxy_that_does_not_tamper_with_frames() {
     assert_eq!(call_thrice(Change::frames(3, |frames| frames.concat())).await, (3, 3));
 }
 

@@ -65,7 +65,7 @@ async fn both_sides_of_a_connection_record_the_last_contact() {
 }
 
 #[tokio::test]
-async fn calls_arrive_in_order_and_may_be_answered_in_any() {
+async fn calls_arrive_in_order_and_may_be_answered_out_of_order() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
     let peer = peer(&address, Some(SECRET));
     let mut pending = Vec::new();

@@ -63,7 +63,7 @@ async fn both_sides_report_the_same_error_for_mismatched_secrets() {
 }
 
 #[tokio::test]
-async fn another_cluster_is_refused_with_the_cluster_id() {
+async fn a_caller_from_another_cluster_is_refused_and_told_the_callees_cluster_id() {
     for secret in [None, Some(SECRET)] {
         let other = Endpoint { cluster: Some(Uuid::from_u128(7)), ..node(1, secret) };
         let expected = Refusal::ForeignCluster { actual: Some(CLUSTER) };
@@ -78,7 +78,7 @@ async fn another_cluster_is_refused_with_the_cluster_id() {
 }
 
 #[tokio::test]
-async fn a_caller_without_a_cluster_may_only_join() {
+async fn a_caller_without_a_cluster_id_may_only_use_the_join_channel() {
     for secret in [None, Some(SECRET)] {
         let fresh = Endpoint { cluster: None, node: None, ..node(1, secret) };
         let (caller_result, callee_result) = run_handshake(&fresh, &node(2, secret), Channel::Join, None).await;
@@ -91,7 +91,7 @@ async fn a_caller_without_a_cluster_may_only_join() {
 }
 
 #[tokio::test]
-async fn a_call_to_another_node_than_expected_is_refused_with_its_id() {
+async fn a_call_that_reaches_the_wrong_node_is_refused_with_the_actual_node_id() {
     let expected = Refusal::WrongNode { actual: Some(NodeId::new(3)) };
     check_refused(&node(1, Some(SECRET)), &node(3, Some(SECRET)), Channel::Append, Some(NodeId::new(2)), expected)
         .await;
@@ -133,7 +133,7 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn http_is_recognized_as_another_protocol() {
+async fn the_handshake_fails_with_a_foreign_protocol_error_if_the_peer_speaks_http() {
     let (mut client, mut server) = duplex(1024);
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
     let callee_result =
@@ -249,7 +249,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_after_a_handshake_end_the_connection_and_nothing_else(
+    fn random_bytes_after_a_handshake_close_the_connection_without_yielding_a_request(
         bytes in prop::collection::vec(any::<u8>(), 1..200),
         secret: bool,
     ) {

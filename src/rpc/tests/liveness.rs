@@ -118,7 +118,7 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered() {
+async fn reading_requests_pauses_at_the_in_flight_limit_and_resumes_when_some_finish() {
     let (client, server) = duplex(64 * 1024);
     let (_client, mut writer) = split(client);
     let mut connection = open(server);

@@ -86,7 +86,7 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
 }
 
 #[tokio::test]
-async fn a_side_without_tls_and_one_with_it_are_told_what_to_do() {
+async fn if_only_one_side_uses_tls_both_errors_name_the_relevant_tls_option() {
     let cluster = Cluster::new();
     let [caller, callee] = call(node(1, None), cluster.node(2, "127.0.0.1"), Channel::Join).await.expect_err("no TLS");
     assert!(caller.contains("--peer-tls-cert") && callee.contains("--peer-tls-ca"), "{caller}, {callee}");

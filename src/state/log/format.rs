@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_formats_is_up_to_date() {
+    fn the_documented_table_of_format_versions_is_up_to_date() {
         let table: String = (0..=u8::MAX).filter_map(FormatVersion::new).map(row).collect();
         let page = fs::read_to_string(PAGE).expect("the page");
         let (before, rest) = page.split_once(HEADING).expect("the table");

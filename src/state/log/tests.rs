@@ -86,7 +86,7 @@ fn the_encoding_of_format_version_11_is_stable() {
 }
 
 #[test]
-fn only_topics_and_policies_have_settings() {
+fn a_settings_extension_around_an_unsupported_or_nested_command_fails_to_parse() {
     let nested = [[9].as_slice(), &[15, 2].repeat(100_000)].concat();
     for bytes in [vec![9, 15, 2, 5, 0, 0, 0], nested] {
         assert!(EncodedCommand::parse(bytes.into()).is_err());

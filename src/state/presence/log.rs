@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_at_most_256_changes_and_64_kib() {
+    fn presence_changes_are_packed_into_messages_of_at_most_256_changes_and_64_kib() {
         let counts = |count: usize, len: usize| -> Vec<usize> {
             let changes = vec![format!("{:?}", "x".repeat(len)); count];
             let count = |message: NewMessage| {

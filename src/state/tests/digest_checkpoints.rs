@@ -47,7 +47,7 @@ fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>
 }
 
 #[test]
-fn the_first_difference_is_found() {
+fn comparing_replica_digests_finds_the_first_diverging_topic_and_position() {
     assert_eq!(difference(0, publish("a", "7", None)), (Some(name("a")), Some(Position::new(1))));
     assert_eq!(difference(2, publish("b", "7", None)), (Some(name("b")), Some(Position::new(3))));
     assert_eq!(difference(1, publish("b", "2", Some("l"))), (Some(name("b")), None), "another key");

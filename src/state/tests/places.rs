@@ -44,7 +44,7 @@ fn the_only_member_of_a_topic_takes_at_most_300_bytes() {
 }
 
 #[test]
-fn a_member_who_leaves_one_of_two_nodes_is_announced_again_only_if_their_data_differs_between_them() {
+fn a_member_leaving_one_of_two_nodes_is_reannounced_only_if_their_member_data_differs_by_node() {
     let data = MemberData::new(JsonText::parse("1").expect("JSON")).ok();
     let [ada, bob] = ["ada", "bob"].map(|id| entry(name("room"), id));
     let other_bob = PresenceEntry { data, ..bob.clone() };
@@ -64,7 +64,7 @@ fn the_per_user_membership_limit_counts_pending_joins() {
 }
 
 #[test]
-fn the_subscriber_with_the_most_subscriptions_is_evicted_and_members_have_a_separate_limit() {
+fn the_subscription_limit_evicts_from_the_largest_subscriber_and_is_separate_from_the_member_limit() {
     let subscribe = |ids: &[&str]| join(1, ids.iter().map(|id| entry(TopicName::hub(), id)));
     let limits = Limits { members: 1, subscriptions: 3, ..Limits::default() };
     let mut replica = Replica::default();
@@ -80,7 +80,7 @@ fn the_subscriber_with_the_most_subscriptions_is_evicted_and_members_have_a_sepa
 }
 
 #[test]
-fn in_an_older_data_format_a_full_limit_rejects_new_members_instead_of_evicting() {
+fn in_an_older_data_format_joins_at_the_member_limit_are_rejected_instead_of_evicting() {
     let mut machine = Machine::new();
     // No command can do this, and the defaults take long to reach.
     machine.limits = Limits { members: 3, ..Limits::default() };
@@ -98,7 +98,7 @@ fn crowd(topic: &str, numbers: std::ops::Range<usize>) -> Command {
 }
 
 #[test]
-fn a_large_room_remembers_its_own_presence_changes_however_busy_other_topics_are() {
+fn an_up_to_date_client_can_resume_presence_of_a_large_topic_despite_churn_in_other_topics() {
     let mut machine = Machine::new();
     apply(&mut machine, ["large", "small", "busy"].map(name).map(create));
     apply(&mut machine, [crowd("large", 0..50), crowd("small", 0..2)]);
@@ -115,7 +115,7 @@ fn a_large_room_remembers_its_own_presence_changes_however_busy_other_topics_are
 }
 
 #[test]
-fn after_a_restart_a_full_room_is_still_full_and_its_change_history_is_gone() {
+fn after_a_restart_a_topic_is_still_at_its_member_limit_but_has_no_presence_history() {
     let room = name("room");
     let mut replica = Replica::default();
     replica.apply(&entry_at(0, vec![create(room.clone()), crowd("room", 0..MEMBERS_PER_TOPIC_MAX)]));

@@ -431,7 +431,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn restarts_and_checkpoints_change_nothing(steps in prop::collection::vec(step(), 0..60), format in 6..12_u8) {
+    fn a_replica_that_checkpoints_and_restarts_has_the_same_state_as_an_uninterrupted_one(steps in prop::collection::vec(step(), 0..60), format in 6..12_u8) {
         let (mut uninterrupted, mut restarted, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {

@@ -97,7 +97,7 @@ fn a_duplicate_row_is_detected() {
 }
 
 #[test]
-fn an_unknown_version_is_reported() {
+fn restoring_an_unknown_format_version_fails() {
     let mut rows = rows();
     rows.get_mut([1].as_slice()).expect("the meta row")[0] = 99;
     let error = restore(rows).expect_err("version 99");
@@ -144,7 +144,7 @@ fn errors_of_the_store_are_returned() {
 }
 
 #[test]
-fn an_unknown_key_is_reported() {
+fn restoring_a_row_with_an_unknown_key_fails_and_names_the_key() {
     for key in [vec![], vec![9], vec![2], vec![2, 0], vec![2; 10], vec![3; 9], vec![1, 0]] {
         let mut rows = rows();
         rows.insert(key.clone(), vec![]);
@@ -154,7 +154,7 @@ fn an_unknown_key_is_reported() {
 
 proptest! {
     #[test]
-    fn damage_never_panics(row in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), byte: u8, cut: bool) {
+    fn restoring_a_corrupted_or_truncated_row_never_panics(row in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), byte: u8, cut: bool) {
         let mut rows = rows();
         let key = row.get(&rows.keys().cloned().collect::<Vec<_>>()).clone();
         let value = rows.get_mut(&key).expect("a row");
@@ -170,7 +170,7 @@ proptest! {
 }
 
 #[test]
-fn changed_values_are_detected_even_if_they_are_valid() {
+fn restore_detects_altered_but_well_formed_rows_by_their_digest() {
     let replaced = |kind: u8, from: &[u8], to: &[u8]| {
         let mut rows = rows();
         let (_, value) = rows.iter_mut().find(|(key, _)| key[0] == kind).expect("a row of this kind");

@@ -84,7 +84,7 @@ fn without(rows: &Rows, is_lost: &[bool]) -> Rows {
 
 proptest! {
     #[test]
-    fn rows_without_their_evicted_messages_restore_the_same_state(replica in replica()) {
+    fn trimming_evicted_messages_from_rows_keeps_exactly_the_retained_messages(replica in replica()) {
         let trimmed = trimmed(&replica.rows);
         let messages = packed(&trimmed).flat_map(|(key, value)| rows::decode_messages(&name("a"), &key, &value)).flatten();
         prop_assert_eq!(messages.map(|message| message.position).collect::<Vec<_>>(), positions(&replica.machine));
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn placeholders_for_lost_messages_never_sort_before_them_and_are_replaced_once_they_are_recovered(
+    fn salvage_puts_placeholders_at_or_after_lost_messages_and_drops_them_once_rows_are_repaired(
         replica in replica(),
         is_lost in prop::collection::vec(prop::bool::weighted(0.3), 60),
     ) {

@@ -63,7 +63,7 @@ fn matching(text: &str) -> Selection {
 }
 
 #[test]
-fn a_search_visits_few_names_that_do_not_match_and_works_in_short_steps() {
+fn a_topic_pattern_search_visits_few_non_matching_names_and_bounds_its_work_per_step() {
     let mut machine = Machine::new();
     apply(&mut machine, 0, (0..10_000).map(|number| publish(&format!("public:{number}:news"), None)));
     apply(&mut machine, 0, ["public:5:ada", "public:top", "public"].map(|topic| publish(topic, None)));
@@ -77,7 +77,7 @@ fn a_search_visits_few_names_that_do_not_match_and_works_in_short_steps() {
 }
 
 #[test]
-fn a_history_scan_misses_nothing_that_is_deleted_between_its_steps() {
+fn a_history_scan_finds_each_message_or_reports_a_gap_when_topics_are_deleted_mid_scan() {
     let (mut machine, topics) = (Machine::new(), || (0..5_000).map(|number| format!("t:{number}")));
     apply(&mut machine, 0, topics().map(|topic| publish(&topic, None)));
     let up_to = machine.position();
@@ -152,7 +152,7 @@ fn a_resume_by_pattern_visits_only_changed_topics_and_survives_changes_between_i
 }
 
 #[test]
-fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
+fn a_history_scan_from_a_timestamp_skips_idle_topics_even_after_a_restart() {
     let mut machine = Machine::new();
     for number in 0..10_000 {
         apply(&mut machine, number, [publish(&format!("t:{number}"), None)]);
@@ -178,7 +178,7 @@ fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
 }
 
 #[test]
-fn a_follow_up_history_scan_reports_wanted_messages_that_were_lost_since_the_first_scan() {
+fn a_continued_history_scan_reports_gaps_for_messages_evicted_or_deleted_since_the_first_scan() {
     let keep = |topic: &str, messages| {
         let retention = RetentionChange { max_messages: Some(messages), max_bytes: None, max_age_seconds: None };
         Command::ChangeTopic { name: name(topic), change: SettingsChange { retention, ..SettingsChange::default() } }
@@ -210,7 +210,7 @@ fn a_follow_up_history_scan_reports_wanted_messages_that_were_lost_since_the_fir
 }
 
 #[test]
-fn a_follow_up_history_scan_reports_a_gap_for_deletions_forgotten_since_the_first_scan() {
+fn a_continued_history_scan_reports_a_gap_for_tombstones_dropped_since_the_first_scan() {
     let mut machine = Machine::new();
     apply(&mut machine, 0, [Command::Upgrade(FormatVersion::V9), publish("a:1", None), publish("a:2", None)]);
     let mut first = scan_history(&machine, &matching("a:*"), WantedMessages::Retained);
@@ -292,7 +292,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
 }
 
 #[test]
-fn summaries_of_forgotten_topic_deletions_are_bounded_in_number_and_never_hide_a_loss() {
+fn summaries_of_dropped_tombstones_are_bounded_in_number_and_never_hide_a_loss() {
     let (mut dropped, mut all, mut rng) = (DroppedTombstones::default(), Vec::new(), fastrand::Rng::with_seed(1));
     let long = "x".repeat(249);
     for _ in 0..8 {
@@ -319,7 +319,7 @@ fn summaries_of_forgotten_topic_deletions_are_bounded_in_number_and_never_hide_a
 }
 
 #[test]
-fn beyond_the_total_key_limit_the_topic_with_the_most_keys_forgets_its_oldest() {
+fn over_the_global_idempotency_key_limit_the_topic_with_the_most_keys_evicts_its_oldest() {
     let mut machine = Machine::new();
     apply(&mut machine, 1_000, (0..20).map(|number| publish("quiet", Some(&number.to_string()))));
     for second in 2..102 {
@@ -362,7 +362,7 @@ fn an_idempotency_key_takes_at_most_150_bytes_or_210_if_it_is_the_only_one() {
 
 proptest! {
     #[test]
-    fn a_search_finds_what_its_patterns_match(
+    fn a_topic_search_returns_exactly_the_names_that_match_its_patterns_prefix_and_cursor(
         names in prop::collection::btree_set("(a|ab|b)(:(a|ab|b|)){0,3}|(a:){8}[ab](:b)?", 0..30),
         patterns in prop::collection::vec("(a|ab|\\*)(:(a|b||\\*)){0,3}(:\\*\\*)?|(\\*:){8}b", 0..4),
         (prefix, after) in ("[ab:]{0,2}", prop::option::of("[ab](:[ab]){0,2}")),
@@ -428,7 +428,7 @@ fn from_format_10_on_most_expiry_is_done_by_ticks_instead_of_publishes() {
 }
 
 #[test]
-fn one_tick_expires_a_limited_number_of_topics_unless_few_are_left() {
+fn one_tick_expires_500_topics_or_all_if_at_most_1000_are_due() {
     let expired_by_a_tick = |topics| {
         let mut machine = Machine::new();
         publish_to_users(&mut machine, 0..topics);

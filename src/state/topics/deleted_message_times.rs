@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deletion_times_are_bounded_in_number_and_exact_for_recent_deletions() {
+    fn publish_times_of_deleted_messages_are_bounded_in_number_and_exact_for_recent_ones() {
         let (mut deleted, count) = (DeletedMessageTimes::default(), 4 * PUBLISH_TIMES_MAX as u64);
         (1..=count).for_each(|at| deleted.add(Timestamp::from_millis(at), Position::new(at)));
         assert!(deleted.times.len() <= PUBLISH_TIMES_MAX);

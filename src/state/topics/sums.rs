@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn block_sums_give_the_same_result_as_adding_each_message_in_fewer_steps(
+        fn a_prefix_search_with_block_sums_matches_a_linear_scan_in_bounded_steps(
             sizes in prop::collection::vec((0..9_u32, prop::bool::weighted(0.3)), 0..200),
             wanted in 0..600_u64,
         ) {

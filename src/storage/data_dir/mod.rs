@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_kept_as_readable_text() {
+    fn the_node_identity_is_persisted_as_readable_json() {
         let dir = temporary();
         let path = dir.path().join("new/data");
         let data = DataDir::open(&path).expect("opens");

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_offset_is_read_or_the_previous_one_if_it_is_damaged() {
+    fn a_damaged_synced_offset_file_yields_the_latest_or_previous_offset_or_an_error() {
         let dir = tempfile::tempdir().expect("a directory");
         let (dir, path) = (dir.path(), SyncedOffsetFile::path(dir.path()));
         assert_eq!(recorded(dir), None);

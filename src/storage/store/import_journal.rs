@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_record_is_replaced() {
+    fn an_import_resumes_and_completes_after_a_torn_journal_record() {
         let fixture = Fixture::new();
         fixture.assert_fails(80);
         flip_a_bit(&fixture.path("id.journal.staged"), |len| len - 20);

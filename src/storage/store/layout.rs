@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_split_into_parts() {
+    fn large_values_are_split_into_fragments_of_bounded_size() {
         let fragments =
             |len: usize| RowHeader::new(b"key", &vec![7; len]).map(|header| header.fragment_numbers().count()).ok();
         let cases = [

@@ -98,7 +98,7 @@ fn small_rows_are_read_with_few_system_calls() {
 }
 
 #[test]
-fn rows_that_are_read_together_are_reported_as_damaged_individually() {
+fn a_scrub_reports_only_the_damaged_rows_of_a_batched_read() {
     let dir = tmpfs_dir();
     let store = Store::open(dir.path()).expect("opens");
     store.commit((0..10).map(|topic| put(topic, 1, 96))).expect("commits");

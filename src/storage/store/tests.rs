@@ -96,7 +96,7 @@ fn the_small_segments_of_a_quiet_node_are_merged() {
 }
 
 #[test]
-fn a_frozen_store_reads_like_its_export_despite_later_commits_and_frees_its_files_on_drop() {
+fn a_lazy_export_matches_a_file_export_despite_later_commits_and_frees_its_files_on_drop() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
     let others = [1, 3, 9].map(|key| Change::Put { key: vec![key], value: vec![key; 300_000] });
@@ -117,7 +117,7 @@ fn a_frozen_store_reads_like_its_export_despite_later_commits_and_frees_its_file
 }
 
 #[test]
-fn a_scrub_finds_damage_that_is_never_served_and_replacing_the_row_heals_the_segment() {
+fn a_scrub_finds_a_corrupt_row_and_reading_it_fails_until_it_is_rewritten() {
     let dir = tmpfs_dir();
     let store = Store::open(dir.path()).expect("opens");
     store.commit((1..=3).map(|position| put(1, position, 1_000))).expect("commits");
@@ -138,7 +138,7 @@ fn a_scrub_finds_damage_that_is_never_served_and_replacing_the_row_heals_the_seg
 }
 
 #[test]
-fn a_damaged_table_is_written_again_from_memory() {
+fn a_damaged_segment_table_of_contents_is_rewritten_from_memory() {
     let dir = tmpfs_dir();
     let store = Store::open(dir.path()).expect("opens");
     store.commit((1..=3).map(|position| put(1, position, 1_000))).expect("commits");
@@ -151,7 +151,7 @@ fn a_damaged_table_is_written_again_from_memory() {
 }
 
 #[test]
-fn any_one_bit_of_a_table_is_corrected_when_the_store_is_opened() {
+fn any_single_bit_flip_in_a_segment_table_of_contents_is_corrected_on_open() {
     let dir = tmpfs_dir();
     let store = Store::open(dir.path()).expect("opens");
     store.commit((1..=2).map(|position| put(1, position, 10))).expect("commits");
@@ -169,7 +169,7 @@ fn any_one_bit_of_a_table_is_corrected_when_the_store_is_opened() {
 }
 
 #[test]
-fn the_less_space_is_left_the_fewer_dead_bytes_are_tolerated() {
+fn compaction_reclaims_more_dead_bytes_as_free_disk_space_shrinks() {
     let dir = tmpfs_dir();
     let store = mixed_store(dir.path());
     store.commit([delete_topic(0)]).expect("commits");
@@ -302,7 +302,7 @@ fn damage_to_one_file_of_the_database_loses_nothing() {
 }
 
 #[test]
-fn a_new_database_replaces_one_that_is_lost_under_an_open_store() {
+fn renewing_the_database_keeps_all_rows_after_its_directory_is_deleted_while_open() {
     let dir = tmpfs_dir();
     let (store, _) = numbered_store(dir.path());
     fs::remove_dir_all(dir.path().join("state-1")).expect("removes");
@@ -368,7 +368,7 @@ fn fuzz_tables_of_segments() {
 }
 
 #[test]
-fn the_database_is_replaced_only_when_its_file_has_grown() {
+fn the_database_is_compacted_into_a_new_one_only_after_its_file_has_grown() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let store = Store::open(dir.path()).expect("opens");
     let put = |key: u8, bytes: usize| Change::Put { key: vec![b'k', key], value: vec![key; bytes] };

@@ -114,7 +114,7 @@ fn a_common_name_does_not_get_around_name_constraints() {
 }
 
 #[test]
-fn names_are_compared_as_in_libpq() {
+fn certificate_host_names_are_verified_as_in_libpq() {
     for (name, alternatives, host, expected) in [
         ("DB", &[][..], "db", true),
         ("db", &[], "other", false),

@@ -77,7 +77,7 @@ fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
 }
 
 #[test]
-fn a_new_certificate_is_used_if_it_is_valid() {
+fn reloading_switches_to_a_new_certificate_only_once_its_matching_key_is_present() {
     let dir = tempfile::tempdir().expect("a directory");
     let ca = TestCa::new();
     let files = ca.issue_until(dir.path(), "node", &["localhost"], 2100);

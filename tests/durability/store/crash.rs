@@ -170,7 +170,7 @@ fn a_damaged_store_opens_at_a_complete_commit_or_is_reported_as_damaged() {
 }
 
 #[test]
-fn a_crash_while_the_store_is_opened_is_no_damage() {
+fn a_temporary_file_left_by_a_crash_during_open_does_not_keep_the_store_from_opening() {
     let dir = directory_in_memory();
     generations::commit_up_to(&Store::open(dir.path()).expect("opens"), 3, varied_changes);
     fs::write(dir.path().join(DB).with_file_name("snap.7FFFFFFFFFFFFFFF.generating"), "").expect("writes");

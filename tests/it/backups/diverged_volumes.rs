@@ -60,7 +60,7 @@ async fn a_node_stops_if_the_leader_has_a_shorter_history() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_node_stops_if_the_leader_has_other_entries_whatever_their_terms() {
+async fn a_node_stops_if_its_log_has_diverged_from_the_leaders_regardless_of_raft_terms() {
     for restarts in 0..3 {
         let (cluster, orders) = fork(&[], restarts).await;
         cluster.client.publish_all(cluster.url(0), "orders", 10..30).await;
@@ -70,7 +70,7 @@ async fn a_node_stops_if_the_leader_has_other_entries_whatever_their_terms() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_snapshot_of_another_history_does_not_replace_the_data_of_a_node() {
+async fn a_node_stops_and_keeps_its_data_instead_of_installing_a_snapshot_of_a_diverged_log() {
     let (cluster, orders) = fork(&SMALL_CHECKPOINTS, 0).await;
     cluster.client.publish_all(cluster.url(0), "orders", 10..30).await;
     let last = cluster.client.metric(cluster.url(0), "repl_raft_last_log_index").await.expect("a number");

@@ -80,7 +80,7 @@ async fn a_backup_of_a_newer_state_is_overwritten_only_with_force_stale() {
 }
 
 #[tokio::test]
-async fn a_backup_in_an_unknown_format_is_kept_but_an_empty_file_is_not() {
+async fn a_forced_backup_keeps_an_existing_file_of_unknown_format_but_overwrites_an_empty_one() {
     let cluster = node_with_orders().await;
     for (content, kept_as) in [("", None), ("REPLROWS\x02\0\0\0", Some("daily.kept-1"))] {
         fs::write(cluster.path("backups/daily"), content).expect("written");

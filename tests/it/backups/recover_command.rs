@@ -200,7 +200,7 @@ async fn a_damaged_log_is_not_discarded_while_the_store_is_damaged_too() {
 }
 
 #[tokio::test]
-async fn damage_after_the_checkpoint_needs_a_recovery_whose_files_stay_until_they_are_deleted() {
+async fn log_damage_after_the_checkpoint_needs_recover_which_keeps_the_damaged_file_until_deleted() {
     let (mut cluster, orders) = with_orders(1).await;
     let node = &mut cluster.nodes[0];
     node.kill();

@@ -109,7 +109,7 @@ async fn a_backup_waits_until_its_node_has_caught_up_and_shows_that_on_a_termina
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_node_that_cannot_catch_up_saves_a_backup_only_without_a_leader_and_says_so() {
+async fn a_lagging_node_refuses_a_backup_but_saves_one_with_a_warning_if_it_reaches_no_leader() {
     let (mut cluster, _proxy) = with_node_behind(&[]).await;
     let (good, text) = save_backup(&cluster, 0).await;
     assert!(!text.contains("out of date"), "{text}");
@@ -194,7 +194,7 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
+async fn after_quorum_loss_the_surviving_node_is_recovered_as_a_new_cluster_that_others_can_join() {
     let mut cluster = Cluster::with(3, &["--checkpoint-bytes", "32KiB", "--publish-timeout", "500ms"]).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;

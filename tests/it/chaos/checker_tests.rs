@@ -143,7 +143,7 @@ fn an_acknowledged_message_that_is_missing_or_misplaced_is_lost() {
 }
 
 #[test]
-fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
+fn messages_evicted_by_retention_do_not_count_as_lost_but_a_missing_retained_message_does() {
     let evict = |history: &mut History| {
         // `bounded` has the topics whose oldest messages retention may evict.
         history.bounded.insert("a".to_owned());
@@ -183,7 +183,7 @@ fn a_deleted_topic_that_still_exists_is_found() {
 }
 
 #[test]
-fn an_idempotency_key_acknowledged_with_different_messages_is_found() {
+fn an_idempotency_key_acknowledged_with_two_different_message_ids_is_detected() {
     let again = |position: u64| {
         move |history: &mut History| {
             let acknowledged = Message { key: key(4), ..message("a", position, position / 2) };
@@ -196,7 +196,7 @@ fn an_idempotency_key_acknowledged_with_different_messages_is_found() {
 }
 
 #[test]
-fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
+fn a_message_stored_after_one_whose_publish_began_after_its_ack_violates_real_time_order() {
     let late = |history: &mut History| {
         history.attempts[6].begun = 200;
         history.attempts[6].ended = 201;
@@ -278,7 +278,7 @@ fn missing_messages_need_a_gap_event_for_their_topic_before_any_later_message() 
 }
 
 #[test]
-fn a_second_run_of_missing_messages_needs_a_second_gap_event() {
+fn each_range_of_missing_messages_needs_its_own_gap_event() {
     let two_holes = |history: &mut History| {
         history.bounded.insert("a".to_owned());
         seen(history).remove(7);
@@ -294,7 +294,7 @@ fn a_second_run_of_missing_messages_needs_a_second_gap_event() {
 }
 
 #[test]
-fn an_unknown_outcome_during_a_planned_stop_is_found() {
+fn a_publish_with_an_unknown_outcome_during_a_graceful_shutdown_is_an_anomaly() {
     let stop = |begun, ended| {
         move |history: &mut History| {
             history.unanswered.push(attempt(&message("a", 2, 1), 200, Outcome::Unknown));
@@ -326,7 +326,7 @@ fn a_message_that_arrives_late_is_out_of_order() {
 }
 
 #[test]
-fn a_delivered_message_that_no_node_stores_is_unknown() {
+fn a_delivered_message_that_is_not_stored_or_not_subscribed_to_is_an_anomaly() {
     let unknown = |position| Anomaly::Unknown { subscriber: reader(), id: id(position) };
     check_tampered(|history| seen(history).push(Seen::Message(message("a", 11, 6))), &[unknown(11)]);
 

@@ -145,7 +145,7 @@ async fn inject_faults(
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn ephemeral_nodes_come_and_go_while_the_leader_changes_and_the_majority_is_away() {
+async fn ephemeral_nodes_leave_and_rejoin_safely_while_the_leader_or_the_majority_is_killed() {
     let phase =
         |fault, seconds| FaultPhase { faults: vec![fault], duration: Duration::from_secs(seconds), burst: false };
     let phases = vec![phase(Fault::KillLeader, 3), phase(Fault::KillMajority, 2)];

@@ -57,7 +57,7 @@ async fn a_message_that_is_not_delivered_is_noticed() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_stream_that_resumes_too_early_is_noticed() {
+async fn a_stream_that_resumes_before_its_cursor_is_detected_as_duplicate_delivery() {
     let anomalies = anomalies_of(Bug::ResumesTooEarly).await;
     assert!(
         !anomalies.is_empty() && anomalies.iter().all(|anomaly| matches!(anomaly, Anomaly::DuplicateDelivery { .. })),

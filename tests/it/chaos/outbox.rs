@@ -193,7 +193,7 @@ fn insert_rows_sql(topic: &str, first: u64, last: u64) -> String {
 }
 
 #[test]
-fn a_row_that_is_lost_repeated_misplaced_or_was_rolled_back_is_found() {
+fn a_lost_duplicated_reordered_or_rolled_back_outbox_row_is_detected() {
     let rows = Rows { committed: vec![1, 2, 5], unknown: BTreeSet::from([4]) };
     let wrong = |expected, found| Some(Violation::WrongRow { expected, found });
     assert_eq!(rows.check(&[1, 2, 5]), None);

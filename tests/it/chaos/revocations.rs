@@ -17,7 +17,7 @@ use super::worker::Worker;
 
 const TOPIC: &str = "secrets";
 
-/// The pause before the next user.
+/// The pause before the workload connects and revokes its next user.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) fn start(mut client: WorkloadClient) -> Worker<()> {

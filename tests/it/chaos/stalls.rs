@@ -149,7 +149,7 @@ pub(super) async fn findings(client: &mut WorkloadClient, node: &str) -> Option<
 }
 
 #[test]
-fn a_stall_counts_as_reported_only_if_a_matching_finding_exists_and_no_node_reports_healthy() {
+fn a_stall_counts_as_reported_only_if_a_health_finding_matches_it_and_no_node_reports_healthy() {
     let results = |nodes: &[&[&str]]| {
         let sample = nodes.iter().map(|codes| codes.iter().map(|&code| code.to_owned()).collect()).collect();
         let progress = ProgressTracker::default();

@@ -79,7 +79,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
-async fn during_a_rolling_upgrade_each_build_saves_the_backup_of_the_other() {
+async fn during_a_rolling_upgrade_the_cli_of_each_version_can_back_up_a_node_of_the_other() {
     let old = old_build();
     for (program, command) in [(&old, &this_build()), (&this_build(), &old)] {
         let mut cluster = Cluster::without_nodes(&[]);
@@ -101,7 +101,7 @@ async fn during_a_rolling_upgrade_each_build_saves_the_backup_of_the_other() {
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
-async fn during_a_rolling_upgrade_an_ephemeral_node_waits_for_the_last_node_and_says_so() {
+async fn during_a_rolling_upgrade_an_ephemeral_node_joins_once_all_nodes_support_it_and_logs_why() {
     let old = old_build();
     let mut cluster = Cluster::without_nodes(&[]);
     for arguments in [&[][..], &["--learner"]] {

@@ -55,7 +55,7 @@ async fn wait_for_cursor(file: &Path, id: &str) {
 const ALL: &str = "sub a b --from earliest --exit-at-ready";
 
 #[tokio::test]
-async fn an_input_for_many_topics_is_stored_whole_or_not_at_all() {
+async fn pub_with_jsonl_publishes_a_multi_topic_input_atomically() {
     let cluster = cluster_with_topics(&[]).await;
     let write = |lines: &str| fs::write(cluster.path("lines"), lines).expect("written");
     let publish = "pub --jsonl --file lines";
@@ -88,7 +88,7 @@ async fn an_input_for_many_topics_is_stored_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn batches_for_many_topics_are_published_while_the_pipe_is_open() {
+async fn pub_with_batches_publishes_multi_topic_lines_before_stdin_is_closed() {
     let cluster = cluster_with_topics(&[]).await;
     let mut command = repl(cluster.url(0), &["pub", "--jsonl", "--batches"]);
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
@@ -143,7 +143,7 @@ async fn sub_resumes_after_the_last_message_that_it_printed() {
 }
 
 #[tokio::test]
-async fn a_running_sub_keeps_its_cursor_and_saves_it_at_a_signal() {
+async fn sub_updates_its_cursor_file_while_running_and_on_sigint_or_sigterm() {
     let cluster = cluster_with_topics(&["--keep-alive", "200ms"]).await;
     let (client, url, file) = (&cluster.client, cluster.url(0), cluster.path("cursor"));
     let arguments = ["sub", "a", "--from", "earliest", "--cursor-file", file.to_str().expect("UTF-8")];
@@ -161,7 +161,7 @@ async fn a_running_sub_keeps_its_cursor_and_saves_it_at_a_signal() {
 }
 
 #[tokio::test]
-async fn a_signal_ends_a_sub_whose_reader_has_stalled() {
+async fn sigterm_ends_a_sub_that_is_blocked_on_a_full_stdout_pipe() {
     let cluster = cluster_with_topics(&[]).await;
     let (client, url, file) = (&cluster.client, cluster.url(0), cluster.path("cursor"));
     let first = client.publish(url, "a", json!(1)).await.id;
@@ -193,7 +193,7 @@ async fn sub_with_exit_at_gap_stops_at_a_gap_and_keeps_its_cursor_file() {
 }
 
 #[tokio::test]
-async fn a_presence_log_is_set_shown_and_unset() {
+async fn topic_and_policy_commands_set_show_and_unset_the_presence_log() {
     let cluster = cluster_with_topics(&[]).await;
     for (arguments, log) in [
         ("topic create room --presence true --presence-log a", Some("a")),
@@ -209,7 +209,7 @@ async fn a_presence_log_is_set_shown_and_unset() {
 }
 
 #[tokio::test]
-async fn presence_with_a_pattern_points_to_the_presence_log() {
+async fn the_presence_command_refuses_a_wildcard_and_suggests_the_presence_log() {
     let cluster = Cluster::of(1).await;
     for (selection, code) in [("jobs:*", 5), ("--user *", 1), ("jobs:* --follow", 1), ("--user * --follow", 1)] {
         let presence = format!("presence {selection} --retry-timeout 10s");

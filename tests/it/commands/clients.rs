@@ -74,7 +74,7 @@ async fn pub_waits_out_a_rate_limit_unless_it_has_a_retry_timeout() {
 }
 
 #[tokio::test]
-async fn responses_of_older_and_newer_nodes_are_printed() {
+async fn topic_list_tolerates_missing_and_unknown_fields_from_older_and_newer_nodes() {
     let print = async |response: &Value, args: &[&str]| {
         let server = unrelated_server(format!("HTTP/1.1 200 OK\r\n\r\n{response}"));
         run(repl(&server, args)).await
@@ -97,7 +97,7 @@ async fn responses_of_older_and_newer_nodes_are_printed() {
 }
 
 #[tokio::test]
-async fn responses_of_unrelated_servers_are_errors() {
+async fn pub_and_check_fail_on_responses_from_a_server_that_is_not_a_broker() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
     let responses = [
@@ -248,7 +248,7 @@ async fn sub_exits_after_the_last_message_of_its_topic() {
 
 // `read_until` blocks a thread, and streams have to continue meanwhile.
 #[tokio::test(flavor = "multi_thread")]
-async fn presence_is_shown_and_followed() {
+async fn the_presence_command_lists_members_and_follows_joins_and_leaves() {
     let cluster = Cluster::with(1, &["--presence-grace", "100ms"]).await;
     let execute = async |args: &[&str]| run(repl(cluster.url(0), args)).await;
     assert_eq!(execute(&["presence", "room"]).await.0, Some(5), "there is no such topic");
@@ -415,7 +415,7 @@ async fn pub_with_jsonl_suggests_the_lines_option_for_ordinary_json_lines() {
 }
 
 #[tokio::test]
-async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
+async fn pub_reports_an_invalid_jsonl_line_with_its_line_number_and_column() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let file = cluster.path("lines");
     let path = file.to_str().expect("UTF-8");
@@ -458,7 +458,7 @@ async fn pub_at_a_terminal_says_how_to_end_the_input() {
 }
 
 #[tokio::test]
-async fn a_url_that_no_node_accepts_is_not_reported_as_an_outage() {
+async fn an_overlong_url_is_reported_as_too_long_rather_than_as_an_unreachable_server() {
     let reserved = ReservedAddress::new();
     let name = "a".repeat(70_000);
     for args in [&["sub", &name][..], &["topic", "show", &name]] {
@@ -468,7 +468,7 @@ async fn a_url_that_no_node_accepts_is_not_reported_as_an_outage() {
 }
 
 #[test]
-fn commands_stop_reading_an_input_that_they_cannot_use() {
+fn commands_stop_reading_stdin_if_the_input_is_too_large_or_the_server_is_unreachable() {
     let reserved = ReservedAddress::new();
     let long_line = format!("data: {}\n\n", "x".repeat(60_000));
     for (args, line, expected) in [

@@ -8,7 +8,7 @@ use crate::support::golden;
 use crate::support::program::config;
 
 #[test]
-fn an_invisible_character_in_a_valid_value_is_named() {
+fn config_check_warns_of_an_invisible_character_in_a_valid_setting() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (settings, warning) in [
         ("token-subject-claim = 'id\u{a0}'", "line 1: `token-subject-claim` has a no-break space"),

@@ -138,7 +138,7 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
 }
 
 #[test]
-fn concurrent_changes_are_all_kept() {
+fn concurrent_context_add_commands_lose_no_context() {
     let home = Home::new();
     let add = |name: &str, more: &[&str]| {
         home.start(&[&["context", "add", name, "--server", "http://127.0.0.1:1"], more].concat(), &[])

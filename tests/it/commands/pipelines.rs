@@ -42,7 +42,7 @@ async fn invalid_lines_are_skipped_only_on_request_and_each_is_reported() {
 }
 
 #[tokio::test]
-async fn skipping_invalid_lines_hides_no_other_error() {
+async fn pub_with_skip_invalid_still_fails_on_a_missing_topic_or_utf_16_input() {
     let cluster = Cluster::of(1).await;
     for (input, cause) in [(&b"1\n"[..], "topic-not-found"), (b"\xff\xfe1\0\n\0", "UTF-16")] {
         let (code, error) = publish(&cluster, &["missing", "--lines", "--skip-invalid"], input).await;
@@ -51,7 +51,7 @@ async fn skipping_invalid_lines_hides_no_other_error() {
 }
 
 #[tokio::test]
-async fn a_command_on_a_quiet_topic_exits_with_its_reader() {
+async fn sub_and_presence_follow_exit_when_their_stdout_pipe_closes_even_on_an_idle_topic() {
     let cluster = Cluster::with(1, &["--auto-create", "--presence", "a"]).await;
     cluster.client.publish(cluster.url(0), "a", json!(1)).await;
     for arguments in [["sub", "a", "--from=earliest"], ["presence", "a", "--follow"]] {

@@ -93,7 +93,7 @@ async fn up_to_first_message(stream: reqwest::Body) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_proxy_error_ends_a_command_only_if_no_node_has_served_it_yet() {
+async fn a_proxy_error_fails_a_new_command_but_is_retried_by_one_that_has_already_reached_a_node() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
     let (proxy, address) = Proxy::start(&cluster, false).await;
@@ -173,7 +173,7 @@ async fn pub_stops_at_the_message_that_a_firewall_rejects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sub_gets_what_is_published_before_its_stream_opens() {
+async fn sub_gets_messages_published_while_it_retries_its_first_connection() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     cluster.client.ensure_topic_with_retention(cluster.url(0), "latest", 1).await;
     let cases = [
@@ -215,7 +215,7 @@ async fn sub_with_tail_prints_exactly_the_last_messages_even_if_its_stream_is_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sub_sends_at_most_ten_requests_a_second_whatever_its_streams_say() {
+async fn sub_waits_at_least_100_ms_between_reconnects_even_after_retry_0_or_a_move_event() {
     for body in ["retry: 0\n\n", "event: repl.move\ndata: {\"nodes\":[]}\n\n"] {
         let (arrived, mut arrivals) = mpsc::unbounded_channel();
         let router = Router::new().fallback(async move || {

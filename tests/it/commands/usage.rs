@@ -14,7 +14,7 @@ use crate::support::golden;
 use crate::support::program::{Running, printed, repl, reserve_ports, stdout_of};
 
 #[test]
-fn help_is_also_a_command() {
+fn the_help_subcommand_prints_the_same_as_the_help_flag() {
     for args in [&["cluster", "add"][..], &["pub"], &[]] {
         assert_eq!(stdout_of(&[&["help"], args].concat()), stdout_of(&[args, &["--help"]].concat()), "{args:?}");
     }

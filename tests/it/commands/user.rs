@@ -208,7 +208,7 @@ async fn stall(site: &Site) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_verdict_starts_with_the_current_streams_of_the_user_on_any_node() {
+async fn the_user_command_explains_a_missed_message_by_open_streams_on_any_node_before_past_ones() {
     let site = Site::start(3, &[]).await;
     let (one, other) = (site.cluster.url(0), site.cluster.url(1));
     let mut streams = Vec::new();
@@ -285,7 +285,7 @@ async fn a_message_written_to_a_client_that_lost_its_network_is_not_reported_as_
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn counts_lists_and_verdicts_cover_the_whole_cluster_or_name_the_missing_node() {
+async fn streams_topic_and_user_commands_cover_all_nodes_or_warn_of_an_unreachable_one() {
     let mut site = Site::start(3, &[]).await;
     let mut streams = Vec::new();
     for node in site.cluster.urls() {
@@ -320,7 +320,7 @@ async fn counts_lists_and_verdicts_cover_the_whole_cluster_or_name_the_missing_n
 }
 
 #[tokio::test]
-async fn only_verified_names_are_remembered_and_logged_and_only_admins_see_them() {
+async fn user_history_and_logs_name_only_users_of_verified_tokens_and_the_history_is_admin_only() {
     let site = Site::start(1, &["--log-level=repl=debug"]).await;
     let forged = sign("a-secret-that-no-node-has-ever-heard-of", json!({ "sub": "victim" }));
     let of_another_tenant = sign(SECRET, json!({ "sub": "victim", "aud": "another", "exp": 2 }));
@@ -352,7 +352,7 @@ async fn only_verified_names_are_remembered_and_logged_and_only_admins_see_them(
 }
 
 #[tokio::test]
-async fn an_update_that_no_hub_selector_matches_is_reported_as_unmatched() {
+async fn the_user_command_reports_a_mercure_update_that_matches_no_topic_selector_as_not_sent() {
     // A keep-alive would take the stream past the update.
     let site = Site::start(1, &["--keep-alive=60s"]).await;
     let _other = open(&site.url, "/sse?topic=a", &token("bob", "a")).await;

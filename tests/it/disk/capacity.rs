@@ -29,7 +29,7 @@ async fn the_files_of_deleted_messages_are_removed_before_the_next_regular_check
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn messages_and_keys_lost_from_the_disk_of_a_running_node_are_never_skipped_and_are_repaired() {
+async fn a_running_node_that_loses_its_segments_fails_reads_until_it_repairs_them_from_its_peers() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let client = cluster.client.clone();
     client.ensure_topic_with_retention(cluster.url(0), "orders", 25).await;

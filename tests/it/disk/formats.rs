@@ -54,7 +54,7 @@ async fn end_a_topic_and_let_it_expire(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_new_cluster_rejects_a_second_writer_without_announcing_a_data_format() {
+async fn a_new_cluster_enforces_writer_sequence_numbers_without_reporting_a_data_format_upgrade() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     write_piece(&cluster, 1).await;
     let second = cluster.client.post(cluster.url(0), "/topics/answer?writerSeq=1", &json!({ "value": 2 })).await;
@@ -77,7 +77,7 @@ async fn nodes_that_bootstrap_together_start_at_format_11() {
 }
 
 #[tokio::test]
-async fn a_restored_backup_keeps_its_format() {
+async fn a_restored_backup_keeps_its_data_format_version() {
     let mut cluster = Cluster::with(1, &[COMPATIBLE]).await;
     let (backup, _) = save_backup(&cluster, 0).await;
     let node = &mut cluster.nodes[0];
@@ -122,7 +122,7 @@ async fn after_an_upgrade_a_new_data_format_waits_for_the_operator() {
 }
 
 #[tokio::test]
-async fn an_upgrade_holds_back_only_what_the_older_release_cannot_read() {
+async fn after_an_upgrade_only_data_formats_that_the_previous_release_cannot_read_are_delayed() {
     let mut cluster =
         Cluster::with(1, &[COMPATIBLE, "--auto-create", "--key-max-total", "2", "--presence", "room"]).await;
     cluster.nodes[0].kill();
@@ -156,7 +156,7 @@ async fn write_piece(cluster: &Cluster, number: u64) {
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn the_week_long_format_hold_survives_restarts_and_starts_again_when_an_older_node_runs() {
+async fn the_one_week_data_format_upgrade_delay_survives_restarts_and_is_reset_by_an_older_node() {
     let mut cluster = Cluster::with(3, &[COMPATIBLE]).await;
     let clock = WallClock::new(&cluster.path(""));
     cluster.nodes.iter_mut().for_each(|node| clock.attach(node));

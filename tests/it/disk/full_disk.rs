@@ -98,7 +98,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn stopping_a_node_while_another_is_low_on_disk_causes_a_temporary_error_that_health_predicts() {
+async fn health_warns_if_a_node_is_low_on_disk_and_stopping_another_fails_publishes_until_it_is_back() {
     let disk = Ext4::new(DISK_BYTES);
     let mut cluster = Cluster::build(3, &["--auto-create"], None, slice::from_ref(&disk)).await;
     let client = cluster.client.clone();
@@ -153,6 +153,6 @@ async fn a_node_that_has_filled_its_disk_rejoins_once_the_data_fits_again() {
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn a_node_that_restarts_on_the_disk_that_it_has_filled_rejoins_too() {
+async fn a_node_restarted_on_a_disk_full_of_its_own_data_rejoins_once_the_data_fits_again() {
     check_that_own_data_gives_way(true).await;
 }

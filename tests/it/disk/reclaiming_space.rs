@@ -39,7 +39,7 @@ async fn publish_up_to_the_watermark(cluster: &Cluster, disk: &Ext4, mut is_take
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn deleting_data_on_a_nearly_full_disk_makes_room_for_half_as_much_despite_a_stalled_backup() {
+async fn deleting_a_topic_on_a_nearly_full_disk_aborts_a_stalled_backup_and_frees_half_of_its_space() {
     let disk = Ext4::new(DISK_BYTES);
     let cluster = Cluster::build(1, &KEEP_ALL, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
@@ -153,7 +153,7 @@ async fn letting_small_topics_expire_on_a_nearly_full_disk_frees_half_of_their_s
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn a_bulk_change_of_topics_on_a_full_disk_takes_effect_only_if_its_response_allows_that() {
+async fn the_status_code_of_a_bulk_topic_update_on_a_full_disk_agrees_with_whether_it_was_applied() {
     let disk = Ext4::new(DISK_BYTES);
     let cluster = Cluster::build(1, &MANY_TOPICS, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
@@ -178,7 +178,7 @@ async fn a_bulk_change_of_topics_on_a_full_disk_takes_effect_only_if_its_respons
 
 #[tokio::test]
 #[ignore = "needs root, for a loop device"]
-async fn a_snapshot_is_exported_only_for_a_node_with_disk_space_and_is_retried_once_there_is_some() {
+async fn a_snapshot_is_not_exported_again_for_a_node_without_disk_space_and_installs_once_it_fits() {
     let disk = Ext4::new(DISK_BYTES);
     let arguments = ["--checkpoint-bytes", "16KiB", "--log-level", "info,repl::consensus::transport::network=debug"];
     let mut cluster = Cluster::with(1, &[&MANY_TOPICS[..], &arguments].concat()).await;

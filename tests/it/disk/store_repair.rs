@@ -163,7 +163,7 @@ async fn a_single_node_starts_without_a_missing_segment_and_uses_it_again_once_i
 }
 
 #[tokio::test]
-async fn a_single_node_with_damaged_keys_or_a_damaged_table_has_all_messages() {
+async fn a_single_node_loses_no_messages_if_idempotency_keys_or_a_segment_table_are_damaged() {
     let (mut cluster, stored) = filled(1).await;
     let client = cluster.client.clone();
     cluster.nodes[0].kill();
@@ -249,7 +249,7 @@ async fn one_of_three_nodes_gets_a_topic_back_whose_row_is_lost() {
 }
 
 #[tokio::test]
-async fn a_database_that_opens_but_would_lose_later_commits_is_rewritten() {
+async fn a_database_with_a_damaged_header_is_rewritten_so_that_later_commits_survive_a_restart() {
     let (mut cluster, mut stored) = filled(1).await;
     // Then sled may find its rows without the header of its file.
     cluster.nodes[0].kill();
@@ -269,7 +269,7 @@ async fn a_database_that_opens_but_would_lose_later_commits_is_rewritten() {
 }
 
 #[tokio::test]
-async fn one_read_repairs_all_lost_segments_and_a_store_set_aside_at_startup_is_reported() {
+async fn one_failed_read_repairs_all_lost_segments_and_a_damaged_store_moved_aside_is_reported() {
     let (mut cluster, stored) = filled(3).await;
     let (client, url) = (cluster.client.clone(), cluster.url(2).to_owned());
     segments(&cluster, 2).iter().for_each(|file| fs::remove_file(file).expect("removed"));

@@ -70,7 +70,7 @@ async fn a_new_node_has_its_configured_policies_once_ready_and_the_api_cannot_ch
 }
 
 #[tokio::test]
-async fn a_publish_during_the_start_waits_for_the_policies() {
+async fn a_publish_during_startup_waits_until_the_declared_policies_are_applied() {
     // So many that it arrives before the last one is set.
     let policies: String = (10..50).map(|number| format!("[policies.t{number}]\nauto-create = true\n")).collect();
     let (mut cluster, listen) = (Cluster::without_nodes(&[]), ReservedAddress::new());
@@ -115,7 +115,7 @@ async fn a_rollout_applies_new_policies_once_all_running_nodes_agree_and_never_r
 }
 
 #[tokio::test]
-async fn a_policy_that_the_cluster_refuses_is_reported_and_set_once_there_is_room() {
+async fn a_policy_refused_at_the_topic_limit_is_reported_and_applied_once_a_topic_is_deleted() {
     let mut cluster = Cluster::with(1, &["--max-topics", "1"]).await;
     cluster.client.ensure_topic(cluster.url(0), "old").await;
     restart_with(&mut cluster, 0, "{a = {presence-log = 'visits', max-messages = 3}}").await;

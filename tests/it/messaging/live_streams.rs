@@ -66,7 +66,7 @@ async fn a_stalled_subscriber_holds_up_neither_publishers_nor_other_subscribers(
 }
 
 #[tokio::test]
-async fn every_event_of_the_broker_has_data_and_an_id() {
+async fn every_sse_control_event_has_json_data_and_an_id() {
     let cluster = Cluster::with(1, &["--keep-alive", "100ms"]).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     for topic in ["orders", "other"] {
@@ -95,7 +95,7 @@ async fn every_event_of_the_broker_has_data_and_an_id() {
 }
 
 #[tokio::test]
-async fn keep_alives_on_an_idle_stream_are_not_taken_for_events() {
+async fn keep_alives_on_an_idle_stream_are_sse_comments_without_empty_event_blocks() {
     let mut cluster = Cluster::with(1, &["--keep-alive", "100ms"]).await;
     let subscriber = Subscriber::live(&cluster.client, cluster.url(0), "/sse?topic=quiet").await;
     // Once a later stream has had five keep-alives, the first one has had about as many.

@@ -54,7 +54,7 @@ async fn subscriptions_are_listed_by_topic_and_by_id() {
 }
 
 #[tokio::test]
-async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
+async fn a_stream_resumes_from_a_publisher_assigned_id_on_another_node_and_after_a_restart() {
     let key = KeyFile::new();
     let mut cluster = Cluster::with(3, &key.arguments(&[])).await;
     for id in ["one", "two", "three"] {
@@ -72,7 +72,7 @@ async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_single_node_with_a_damaged_update_sends_the_others_and_says_that_some_are_missing() {
+async fn a_single_node_skips_a_damaged_update_in_a_replay_and_signals_the_gap_in_last_event_id() {
     let key = KeyFile::new();
     let mut cluster = Cluster::with(1, &key.arguments(&["--erase-within", "1s"])).await;
     // Each gets a row of its own.
@@ -129,7 +129,7 @@ async fn publishes_without_an_idempotency_key_survive_a_failover_and_arrive_once
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn subscriptions_are_listed_on_every_node_and_end_with_their_node() {
+async fn subscriptions_are_listed_on_every_node_and_removed_when_their_node_is_killed() {
     let key = KeyFile::new();
     let arguments = [&["--mercure-subscriptions", "--presence-grace", "2s"], &STABLE_LEADER[..]].concat();
     let mut cluster = Cluster::with(3, &key.arguments(&arguments)).await;
@@ -180,7 +180,7 @@ async fn a_changed_history_limit_applies_after_a_restart() {
 }
 
 #[tokio::test]
-async fn updates_about_subscriptions_do_not_evict_published_ones() {
+async fn subscription_events_do_not_evict_published_updates_from_the_history() {
     let key = KeyFile::new();
     let cluster = Cluster::with(1, &key.arguments(&["--mercure-subscriptions", "--mercure-history", "5"])).await;
     publish(&cluster, "one").await;

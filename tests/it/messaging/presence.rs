@@ -131,7 +131,7 @@ async fn subscribers_of_a_missing_topic_see_each_others_presence_without_creatin
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn users_stay_present_when_a_users_node_is_killed() {
+async fn users_who_reconnect_stay_present_when_their_node_is_killed_or_stopped() {
     let mut cluster = Cluster::with(3, &SHORT_GRACE).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
@@ -243,7 +243,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn memberships_that_exceed_one_log_entry_all_end_with_their_node_unless_the_user_reconnects() {
+async fn a_killed_nodes_memberships_end_even_if_they_exceed_one_log_entry_unless_the_user_reconnects() {
     let settings = [SHORT_GRACE, STABLE_LEADER, ["--presence", "room:*"]].concat();
     let mut cluster = Cluster::with(3, &[&settings[..], &["--auto-create"]].concat()).await;
     let (client, urls, victim) = (cluster.client.clone(), cluster.urls(), cluster.follower().await);
@@ -327,7 +327,7 @@ async fn users_who_could_not_reconnect_while_the_majority_was_lost_stay_present(
 
 #[tokio::test]
 #[ignore = "needs root, for network namespaces"]
-async fn a_cut_off_node_moves_its_presence_members_before_their_grace_period_ends() {
+async fn a_partitioned_node_disconnects_presence_members_so_they_reconnect_within_the_grace_period() {
     let network = Network::new(3);
     let mut cluster = Cluster::build(3, &SHORT_GRACE, Some(network), &[]).await;
     let client = cluster.client.clone();
@@ -351,7 +351,7 @@ async fn a_cut_off_node_moves_its_presence_members_before_their_grace_period_end
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_node_that_was_presumed_dead_registers_its_users_again() {
+async fn a_paused_node_that_was_presumed_dead_restores_the_presence_of_its_users_when_it_resumes() {
     let mut cluster = Cluster::with(3, &[SHORT_GRACE, STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
@@ -525,7 +525,7 @@ async fn a_user_whose_network_is_gone_is_no_longer_present() {
 }
 
 #[tokio::test]
-async fn a_presence_log_that_is_missing_is_reported() {
+async fn a_missing_presence_log_topic_causes_a_health_warning() {
     let cluster = Cluster::of(1).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     client.ensure_topic_with(url, &json!({ "name": "room", "presence": true, "presenceLog": "comings" })).await;

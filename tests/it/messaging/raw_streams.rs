@@ -62,7 +62,7 @@ async fn a_raw_stream_has_only_the_publishers_events_live_and_from_history() {
 }
 
 #[tokio::test]
-async fn a_cut_raw_stream_ends_with_an_error() {
+async fn a_raw_stream_that_cannot_be_completed_ends_with_an_error_event_that_names_the_reason() {
     let mut cluster = Cluster::with(1, &["--auto-create", "--max-messages", "3", "--replay-bytes-max", "64KiB"]).await;
     let piece = json!({ "value": "a" });
 
@@ -119,7 +119,7 @@ async fn a_raw_stream_reports_an_expired_token_and_gets_503_at_the_stream_limit(
 }
 
 #[tokio::test]
-async fn an_answer_whose_writer_has_died_ends_and_is_gone_once_it_has_expired() {
+async fn an_idle_topic_ends_its_raw_streams_with_an_error_and_is_still_reported_as_ended_once_expired() {
     let cluster = Cluster::with(1, &["--max-age", "1h"]).await;
     for seconds in [json!(0), json!(86_401), json!("1")] {
         let refusal = cluster.set_answer_policy(json!({ "endAfterSeconds": seconds })).await.expect(400);
@@ -150,7 +150,7 @@ async fn an_answer_whose_writer_has_died_ends_and_is_gone_once_it_has_expired() 
 }
 
 #[tokio::test]
-async fn a_retry_after_a_deletion_is_refused() {
+async fn a_publish_retried_with_an_idempotency_key_is_refused_after_its_topic_was_deleted() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     let publish = async |topic: &str| {
@@ -163,7 +163,7 @@ async fn a_retry_after_a_deletion_is_refused() {
 }
 
 #[tokio::test]
-async fn a_writer_sequence_number_rejects_a_second_writer_on_any_node_except_in_an_inbox() {
+async fn a_reused_writer_sequence_number_is_rejected_on_every_node_except_for_inbox_topics() {
     let mut cluster = Cluster::with(3, &["--auto-create", "--key-max-count", "1", "--inboxes"]).await;
     let pieces = |text| [1, 2].map(|number| json!({ "value": text, "key": format!("piece-{number}") }));
     for topic in ["answer", "inbox:ada"] {
@@ -205,7 +205,7 @@ struct Case {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn the_command_line_passes_the_test_cases_that_all_answer_writers_share() {
+async fn pub_with_sse_passes_the_shared_conformance_cases_for_publishing_llm_responses() {
     let usual = Cluster::with(1, &["--auto-create"]).await;
     let limited = Cluster::with(1, &["--auto-create", "--message-bytes-max", "16KiB"]).await;
     let cases: Vec<Case> = serde_json::from_str(include_str!("../../answers/cases.json")).expect("cases");

@@ -14,7 +14,7 @@ async fn with_policy(arguments: &[&str], pattern: &str, policy: Value) -> Cluste
 }
 
 #[tokio::test]
-async fn topics_of_old_orders_make_room_for_new_ones() {
+async fn auto_created_topics_expire_by_policy_and_free_room_under_the_topic_limit() {
     // A topic doesn't expire while it remembers an idempotency key.
     let arguments = ["--max-topics", "2", "--key-max-age", "1s"];
     let cluster = with_policy(&arguments, "orders:*", json!({ "autoCreate": true, "expireAfterSeconds": 1 })).await;

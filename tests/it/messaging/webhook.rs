@@ -52,7 +52,7 @@ async fn messages_arrive_in_order_through_an_outage_of_the_receiver_and_the_deat
 }
 
 #[tokio::test]
-async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() {
+async fn a_failing_webhook_causes_a_health_warning_and_later_gets_a_gap_for_evicted_messages() {
     let receiver = Receiver::start().await;
     let mut cluster = receiver.cluster(1).await;
     let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
@@ -140,7 +140,7 @@ fn count(body: &Value) -> usize {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_batch_that_fails_is_halved_and_grows_again_and_retry_after_is_honoured() {
+async fn the_webhook_batch_size_halves_on_failure_then_grows_again_and_retry_after_is_honoured() {
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;
     receiver.answer_with(|_| 429);
@@ -170,7 +170,7 @@ async fn the_size_limit_of_a_request_body_applies_after_escaping() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_message_that_keeps_failing_is_named_and_can_be_skipped_through_any_node_while_the_leader_dies() {
+async fn a_message_that_the_webhook_keeps_rejecting_is_reported_and_can_be_skipped_during_a_failover() {
     let receiver = Receiver::start().await;
     let mut cluster = receiver.cluster(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -244,7 +244,7 @@ async fn deleted_messages_are_not_posted_and_a_gap_with_too_many_topics_is_marke
 }
 
 #[tokio::test]
-async fn a_node_without_the_webhook_is_reported() {
+async fn nodes_with_different_webhook_settings_cause_a_health_warning() {
     let receiver = Receiver::start().await;
     let mut cluster = Cluster::of(1).await;
     let joined = cluster.nodes[0].startup_info().peer.clone();

@@ -119,7 +119,7 @@ async fn a_leader_that_is_removed_transfers_leadership_first() {
 }
 
 #[tokio::test]
-async fn changes_that_would_cost_the_majority_are_refused_and_dead_nodes_are_replaced() {
+async fn membership_changes_that_risk_the_quorum_are_refused_and_a_dead_node_can_be_replaced() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;

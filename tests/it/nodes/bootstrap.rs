@@ -89,7 +89,7 @@ async fn a_cluster_forms_only_once_all_expected_nodes_are_there() {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_during_bootstrap_is_waited_for() {
+async fn bootstrap_waits_for_a_killed_node_to_restart() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..2);
     nodes.node(0).wait_for_log("2 of 3 nodes discovered").await;

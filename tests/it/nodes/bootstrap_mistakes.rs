@@ -57,7 +57,7 @@ struct Scenario {
 
 #[tokio::test]
 #[ignore = "needs root, for a network namespace"]
-async fn each_mistake_is_named_and_correcting_it_gives_three_voters() {
+async fn each_bootstrap_misconfiguration_is_reported_and_correcting_it_gives_three_voters() {
     let network = Network::new(1);
     let silent = TcpListener::bind((network.own_address(), 0)).expect("a free port");
     let silent_address = silent.local_addr().expect("an address").to_string();
@@ -219,7 +219,7 @@ fn text(path: &Path) -> String {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_join_address_in_another_cluster_stops_writes_unless_this_cluster_once_had_other_members() {
+async fn a_join_address_in_another_cluster_blocks_writes_only_on_a_node_that_never_had_peers() {
     let seed = ReservedAddress::new();
     let mut cluster = Cluster::with(2, &["--auto-create"]).await;
     cluster.nodes[0].admin(&["remove", &cluster.id(1).to_string()]).await;

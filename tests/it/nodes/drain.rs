@@ -29,7 +29,7 @@ async fn streams_move_to_a_permanent_learner_only_if_no_other_node_is_up() {
 }
 
 #[tokio::test]
-async fn a_draining_node_completes_a_poll_without_asking_it_to_move() {
+async fn a_draining_node_completes_a_long_poll_without_sending_a_move_event() {
     let cluster = Cluster::with(2, &[ENDLESS_DRAIN, STABLE_LEADER].concat()).await;
     cluster.wait_for_views("both are up", |view| view.ids(|node| node.state == "up").len() == 2).await;
     let (client, url) = (&cluster.client, cluster.url(1));

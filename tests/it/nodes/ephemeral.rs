@@ -41,7 +41,7 @@ async fn an_ephemeral_node_never_votes_leaves_when_it_is_stopped_and_joins_anew_
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_silent_ephemeral_node_is_removed_and_joins_anew_by_itself_but_a_learner_stays() {
+async fn an_unresponsive_ephemeral_node_is_removed_and_rejoins_but_a_dead_learner_is_not_removed() {
     let mut cluster = Cluster::with(1, &SHORT_TIMEOUT).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     let (learner, node) = (add(&mut cluster, "--learner").await, add(&mut cluster, "--ephemeral").await);
@@ -82,7 +82,7 @@ async fn the_absence_of_an_ephemeral_node_raises_no_alert() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_ephemeral_node_is_removed_only_after_the_grace_period_of_its_users() {
+async fn a_dead_ephemeral_node_is_removed_only_after_the_presence_grace_period_of_its_users() {
     let presence = ["--presence", "room", "--presence-grace", "100ms"];
     let mut cluster = Cluster::with(1, &[&presence[..], &SHORT_TIMEOUT].concat()).await;
     let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
@@ -97,7 +97,7 @@ async fn an_ephemeral_node_is_removed_only_after_the_grace_period_of_its_users()
 }
 
 #[tokio::test]
-async fn nodes_that_join_at_once_share_an_export_and_leave_at_once() {
+async fn ephemeral_nodes_that_join_together_share_a_snapshot_export_and_are_removed_on_sigterm() {
     const NODES: usize = 5;
     let mut cluster = Cluster::with(1, &["--checkpoint-bytes", "32KiB"]).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
@@ -120,7 +120,7 @@ async fn nodes_that_join_at_once_share_an_export_and_leave_at_once() {
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn ephemeral_nodes_that_stop_together_are_removed_even_if_a_slow_disk_outlasts_their_exit() {
+async fn ephemeral_nodes_that_stop_together_are_removed_even_if_the_leader_has_a_slow_disk() {
     let mut cluster = Cluster::with(1, &STABLE_LEADER).await;
     let fsync = FsyncFaults::new(&cluster.path(""));
     cluster.nodes[0].stop().await;

@@ -165,7 +165,7 @@ async fn a_node_without_its_log_refuses_to_start() {
 }
 
 #[tokio::test]
-async fn a_node_refuses_to_start_on_part_of_its_data() {
+async fn a_node_refuses_to_start_if_its_identity_file_is_missing_or_its_log_directory_is_empty() {
     let mut cluster = Cluster::of(1).await;
     cluster.client.create(cluster.url(0), "orders").await.expect(201);
     // A clean shutdown writes a checkpoint.
@@ -357,7 +357,7 @@ async fn a_paused_leader_returns_as_a_follower() {
 }
 
 #[tokio::test]
-async fn writes_in_flight_to_a_paused_leader_are_retried_with_the_next() {
+async fn writes_in_flight_to_a_paused_leader_are_retried_on_the_new_leader() {
     // Less than the 15 s after which nodes close a silent connection, and than the publish timeout.
     let soon = Duration::from_secs(12);
     let mut cluster = Cluster::with(3, &["--publish-timeout", "60s"]).await;

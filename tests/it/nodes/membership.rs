@@ -83,7 +83,7 @@ async fn the_sixth_node_is_a_learner() {
 }
 
 #[tokio::test]
-async fn the_same_command_starts_a_new_node_and_an_existing_one() {
+async fn a_restarted_node_keeps_its_id_and_cluster_regardless_of_join_or_bootstrap_flags() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
@@ -104,7 +104,7 @@ async fn the_same_command_starts_a_new_node_and_an_existing_one() {
 }
 
 #[tokio::test]
-async fn all_nodes_report_the_same_cluster() {
+async fn all_nodes_report_the_same_membership_and_the_leader_reports_a_killed_follower_as_down() {
     let mut cluster = Cluster::of(3).await;
     let urls = cluster.urls();
     let (name, ids) = (cluster.nodes[0].startup_info().cluster.clone(), cluster.ids());

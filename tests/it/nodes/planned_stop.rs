@@ -105,7 +105,7 @@ async fn writes_in_flight_are_answered_when_a_single_node_stops() {
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn no_outcome_is_unknown_when_a_follower_or_a_leader_with_slow_disks_stops() {
+async fn publishes_have_a_definite_outcome_when_a_follower_or_a_leader_with_slow_disks_stops() {
     let (mut cluster, disks) = start(3).await;
     let (client, urls) = (cluster.client.clone(), cluster.urls());
     let follower = cluster.follower().await;
@@ -127,7 +127,7 @@ async fn no_outcome_is_unknown_when_a_follower_or_a_leader_with_slow_disks_stops
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn no_outcome_is_unknown_when_the_only_voter_stops_beside_a_learner() {
+async fn publishes_via_a_learner_have_a_definite_outcome_when_the_only_voter_restarts() {
     let (mut cluster, _) = start(1).await;
     let voter = cluster.nodes[0].startup_info().peer.clone();
     cluster.add(&["--join", &voter, "--learner"]).await;
@@ -143,7 +143,7 @@ async fn no_outcome_is_unknown_when_the_only_voter_stops_beside_a_learner() {
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn no_outcome_is_unknown_when_a_node_is_removed() {
+async fn publishes_have_a_definite_outcome_when_the_leader_is_removed() {
     let (mut cluster, _) = start(3).await;
     let (client, urls, leader) = (cluster.client.clone(), cluster.urls(), cluster.leader().await);
     let other = (leader + 1) % 3;

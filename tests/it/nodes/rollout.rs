@@ -70,7 +70,7 @@ async fn a_replacement_at_a_new_address_serves_but_is_not_ready_until_the_dead_v
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_wiped_first_node_that_bootstraps_again_rejects_writes_while_the_old_cluster_calls_it() {
+async fn a_wiped_node_that_bootstraps_again_rejects_writes_while_its_old_cluster_is_running() {
     let mut cluster = Cluster::with(3, &["--auto-create", "--publish-timeout", "1s"]).await;
     let client = cluster.client.clone();
     cluster.nodes[0].kill();
@@ -89,7 +89,7 @@ async fn a_wiped_first_node_that_bootstraps_again_rejects_writes_while_the_old_c
 }
 
 #[tokio::test]
-async fn an_empty_node_that_can_not_join_is_reported_as_such() {
+async fn health_reports_the_data_loss_of_a_wiped_node_that_can_not_rejoin_without_a_majority() {
     let mut cluster = Cluster::of(3).await;
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     cluster.nodes[2].wipe();

@@ -110,7 +110,7 @@ async fn a_cluster_grows_and_shrinks_under_load() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn streams_that_a_load_balancer_returns_to_their_node_are_moved_only_once_and_their_users_stay_present() {
+async fn rebalanced_streams_that_reconnect_to_the_same_node_are_not_moved_again_and_keep_presence() {
     let (mut cluster, _addresses) = prepare(1, 1, &["--presence-grace", "100ms", "--drain-window", "100ms"]).await;
     let (client, voter, nobody) = (cluster.client.clone(), cluster.url(0).to_owned(), ReservedAddress::new());
     let mut users = Vec::new();

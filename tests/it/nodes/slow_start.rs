@@ -88,7 +88,7 @@ async fn former_members_of_a_recovered_cluster_refuse_to_start_even_if_they_reac
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn restored_nodes_that_find_each_other_take_no_writes() {
+async fn nodes_restored_separately_from_one_backup_detect_two_clusters_and_reject_writes() {
     let (mut cluster, backup) = lost_cluster().await;
     // Both nodes wait for the silent seed, so each finds the other one starting.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");

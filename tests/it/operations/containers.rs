@@ -97,7 +97,7 @@ fn ports() -> [u16; 2] {
 }
 
 #[test]
-fn the_image_matches_the_settings_and_the_toolchain() {
+fn the_dockerfile_matches_the_default_ports_the_settings_and_the_minimum_rust_version() {
     let exposed = instructions("EXPOSE").concat();
     assert_eq!(exposed, ports().map(|port| port.to_string()).join(" "));
     let image = variables([]);
@@ -160,7 +160,7 @@ fn the_nodes_of_the_compose_file_find_each_other() {
 }
 
 #[tokio::test]
-async fn the_node_beside_an_application_serves_its_backend_and_its_page() {
+async fn the_one_node_compose_file_lets_a_backend_publish_and_a_browser_subscribe() {
     const SECRET: &str = "0123456789abcdef0123456789abcdef";
     let [file] = yaml("deploy/docker/compose.one-node.yaml").try_into().expect("one document");
     let service = &file["services"]["repl"];
@@ -350,7 +350,7 @@ fn ephemeral_pods_match_the_voter_pods_but_keep_no_data() {
 }
 
 #[test]
-fn a_pod_at_its_connection_limit_fits_its_memory_and_the_autoscaler_acts_well_before_that() {
+fn pod_memory_covers_the_connection_limit_and_the_autoscaler_targets_at_most_half_of_it() {
     // The worst case behind a proxy, from docs/security.md.
     const CONNECTION_KIB: u64 = 300;
     const KIB_PER_GIB: u64 = 1 << 20;

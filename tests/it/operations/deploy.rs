@@ -35,7 +35,7 @@ fn systemd_accepts_the_unit() {
 }
 
 #[test]
-fn the_packaged_settings_are_valid_as_shipped_and_with_every_suggestion() {
+fn the_debian_config_file_is_valid_as_shipped_and_with_all_settings_uncommented() {
     let file = read("deploy/debian/repl.toml");
     let is_setting = |line: &str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));
     let proposed = file.lines().map(|line| line.strip_prefix("# ").filter(|line| is_setting(line)).unwrap_or(line));

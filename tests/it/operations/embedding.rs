@@ -64,7 +64,7 @@ async fn an_embedded_hub_with_an_issuer_rejects_anonymous_topic_creation() {
 }
 
 #[test]
-fn the_released_config_api_names_each_setting_that_it_would_ignore_and_fails() {
+fn the_deprecated_config_api_fails_and_names_each_setting_that_it_would_ignore() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("repl.toml");
     fs::write(&file, "max-topics = 7\nsender = ['chat:*']\n").expect("written");

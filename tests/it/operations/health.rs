@@ -211,7 +211,7 @@ async fn other_nodes_report_a_wrong_clock() {
 
 #[tokio::test]
 #[ignore = "needs Linux, for LD_PRELOAD"]
-async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() {
+async fn health_warns_before_a_certificate_expires_and_is_critical_afterwards() {
     let mut cluster = Cluster::with(1, &STABLE_LEADER).await;
     let clock = WallClock::new(&cluster.path(""));
     let files = TestCa::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
@@ -245,7 +245,7 @@ async fn a_node_at_its_connection_limit_says_so() {
 }
 
 #[tokio::test]
-async fn health_warns_before_the_loss_of_a_node_would_leave_streams_without_room() {
+async fn health_warns_if_other_nodes_lack_the_capacity_to_take_over_the_streams_of_a_node() {
     let cluster = Cluster::with(2, &["--max-connections", "40"]).await;
     let mut streams = Vec::new();
     for node in [vec![0; 20], vec![1; 15]].concat() {

@@ -82,7 +82,7 @@ async fn the_other_nodes_report_a_node_that_is_down() {
 }
 
 #[tokio::test]
-async fn a_stream_that_fell_behind_is_counted_and_is_not_slow_once_caught_up() {
+async fn a_lagging_stream_is_counted_as_behind_but_not_as_a_slow_subscriber_once_caught_up() {
     let cluster = Cluster::of(1).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     let node = Node { client, url };

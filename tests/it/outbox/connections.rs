@@ -13,7 +13,7 @@ use crate::support::program::repl;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_node_stays_ready_and_keeps_the_password_to_itself_until_the_database_works() {
+async fn a_node_stays_ready_and_reports_outbox_connection_errors_without_leaking_the_password() {
     let mut database = Database::empty().await;
     database.postgres.kill();
     let cluster = database.cluster(1, &["--auto-create", "--log-level", "trace"]).await;
@@ -93,7 +93,7 @@ async fn the_certificate_of_the_database_is_verified() {
 }
 
 #[test]
-fn bad_settings_are_refused_at_the_start_and_by_a_check() {
+fn invalid_outbox_settings_are_refused_at_startup_and_by_config_check() {
     let directory = tempfile::tempdir().expect("a directory");
     for (url, arguments, expected) in [
         ("", "--outbox-url-file missing", "can't read missing (--outbox-url-file)"),

@@ -124,7 +124,7 @@ async fn rows_that_are_published_and_not_yet_deleted_are_not_published_again() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_second_cluster_is_refused_until_it_is_given_the_table() {
+async fn a_second_cluster_can_not_consume_the_outbox_table_until_ownership_is_transferred() {
     let database = Database::new().await;
     let first = database.cluster(1, &["--auto-create"]).await;
     database.insert(1..=2).await;

@@ -18,7 +18,7 @@ const TLS_BYTES: u64 = 29;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_idle_outbox_takes_less_than_4_gb_a_month() {
+async fn polling_an_idle_outbox_causes_less_than_4_gb_of_database_egress_a_month() {
     let database = Database::new().await;
     // As on Supabase. Checking the policies takes bytes, too.
     let policy = "alter table repl_outbox enable row level security; create policy broker on repl_outbox using (true)";

@@ -41,7 +41,7 @@ async fn a_row_security_policy_that_hides_rows_is_reported_and_one_that_shows_al
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]
-async fn the_leader_leaves_a_database_that_has_become_read_only_and_follows_its_url_file() {
+async fn the_outbox_fails_over_from_a_read_only_database_and_reloads_its_url_file() {
     let old = Database::pooled().await;
     let new = Database::new().await;
     let (pooler, direct) = (&old.pooler.as_ref().expect("pooled").address.address, new.url("127.0.0.1", ""));

@@ -24,7 +24,7 @@ const REFUSED: [(&str, &str); 13] = [
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_refused_row_stays_with_its_reason_and_delays_no_other() {
+async fn a_refused_row_stays_in_the_outbox_table_with_its_reason_and_blocks_no_other_row() {
     let database = Database::new().await;
     let postgres = &database.postgres;
     postgres.query("alter table repl_outbox drop constraint repl_outbox_value_check").await;

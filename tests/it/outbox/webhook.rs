@@ -65,7 +65,7 @@ async fn a_slow_webhook_does_not_delay_subscribers_of_a_topic_that_keeps_only_it
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL and PgBouncer"]
-async fn rows_of_topics_with_small_retention_do_not_wait_for_the_receiver_and_all_reach_it() {
+async fn rows_of_low_retention_topics_are_published_during_a_webhook_stall_and_all_delivered_later() {
     let database = Database::pooled().await;
     let receiver = Receiver::start().await;
     let paused = receiver.pause().await;
@@ -114,7 +114,7 @@ async fn a_receiver_that_is_down_misses_evicted_rows_but_none_that_arrive_after_
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn rows_wait_in_order_for_a_receiver_that_is_far_behind_and_a_finding_says_so() {
+async fn a_lagging_webhook_applies_backpressure_to_the_outbox_and_health_reports_it() {
     // More than the webhook reads ahead.
     const ROWS: usize = 600;
     // Slow, but not down, however long the rows take.
@@ -149,7 +149,7 @@ async fn rows_wait_in_order_for_a_receiver_that_is_far_behind_and_a_finding_says
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_new_leader_reports_a_gap_for_rows_only_the_old_one_had_read_and_delivers_the_rest() {
+async fn after_a_leader_crash_the_webhook_gets_a_gap_for_evicted_undelivered_rows_and_then_the_rest() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let mut cluster = database.cluster_beside(&receiver).await;
@@ -187,7 +187,7 @@ async fn a_burst_reaches_the_receiver_in_order_through_a_crash_and_a_restart() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn rows_do_not_wait_for_acknowledgements_while_requests_fail() {
+async fn outbox_rows_are_published_without_waiting_for_a_failing_webhook() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     receiver.answer_with(|_| 502);
@@ -202,7 +202,7 @@ const FLUSHING: &str = "waiting for the webhook to deliver";
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_stopping_node_first_delivers_the_rows_that_only_it_has() {
+async fn a_node_flushes_buffered_outbox_rows_to_the_webhook_before_it_stops() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let mut cluster = database.cluster_beside(&receiver).await;
@@ -220,7 +220,7 @@ async fn a_stopping_node_first_delivers_the_rows_that_only_it_has() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_leader_delivers_the_rows_that_only_it_has_before_an_operator_replaces_it() {
+async fn a_leader_flushes_buffered_outbox_rows_to_the_webhook_before_a_leadership_transfer() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let arguments = [&receiver.arguments()[..], &STABLE_LEADER, &["--auto-create", "--max-messages", "1"]].concat();

@@ -207,7 +207,7 @@ fn without_shared_options(help: &str, shared: &str) -> (String, Vec<String>) {
 
 /// Generated clients validate with these patterns, and Go's regular expressions have neither lookaround nor `\u`.
 #[test]
-fn the_patterns_of_the_api_description_are_portable() {
+fn openapi_regex_patterns_use_no_lookaround_or_unicode_escapes() {
     let description = read("docs/reference/openapi.json");
     let patterns: Vec<_> = description.lines().filter(|line| line.contains(r#""pattern": ""#)).collect();
     assert!(!patterns.is_empty());

@@ -60,7 +60,7 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
 }
 
 #[tokio::test]
-async fn a_message_that_differs_on_one_node_is_found() {
+async fn the_verify_command_locates_a_message_that_differs_on_one_replica() {
     // The message is changed in the log, so no checkpoint may contain it, and no retry may add it again.
     let mut cluster =
         Cluster::with(3, &[&["--checkpoint-interval", "1h", "--max-messages", "30000"], &STABLE_LEADER[..]].concat())

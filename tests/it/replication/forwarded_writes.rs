@@ -110,7 +110,7 @@ async fn a_delayed_copy_of_a_forwarded_write_on_an_earlier_connection_has_no_eff
 }
 
 #[tokio::test]
-async fn a_write_that_another_client_has_undone_is_not_retried() {
+async fn a_forwarded_write_whose_response_is_lost_is_not_reapplied_after_another_client_reverts_it() {
     let scenario = Scenario::new().await;
     for write in Write::ALL {
         let (mut first_copy, response) = scenario.begin(write).await;

@@ -11,7 +11,7 @@ use crate::support::program::{config, repl, run_command, stdout_of};
 use crate::support::terminal::Terminal;
 
 #[tokio::test]
-async fn a_client_behind_a_trusted_proxy_has_its_own_rate_limit_and_is_named_to_the_operator() {
+async fn a_client_behind_a_trusted_proxy_has_its_own_rate_limit_and_health_reports_its_ip_address() {
     let mut cluster = Cluster::without_nodes(&[]);
     cluster.add(&["--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"]).await;
     let (client, url, mut topics) = (&cluster.client, cluster.url(0), 0..);
@@ -53,7 +53,7 @@ async fn the_configured_header_tells_clients_apart_behind_proxies_that_write_dif
 }
 
 #[tokio::test]
-async fn a_node_without_authentication_warns_behind_a_proxy_unless_it_is_insecure() {
+async fn a_node_without_authentication_warns_behind_a_proxy_unless_the_insecure_flag_is_set() {
     let trusted = ["--trusted-proxy", "10.0.0.1"];
     for (more, warns) in [(&[][..], true), (&["--insecure"], false), (&["--anonymous-subscribe", "news"], false)] {
         let (code, text) = config(&[&["check"], &trusted[..], more].concat(), &[]);
@@ -85,7 +85,7 @@ fn config_show_works_without_the_key_and_the_volume_that_config_check_requires()
 }
 
 #[tokio::test]
-async fn an_unexpanded_path_is_refused_unless_a_node_has_its_data_there() {
+async fn a_data_dir_path_with_an_unexpanded_variable_is_refused_unless_it_already_holds_data() {
     let mut cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     let [path, backup] = ["${VOLUME}", "backup"].map(|name| cluster.path(name).display().to_string());

@@ -66,7 +66,7 @@ async fn events(client: &Client, node: &str, format: &str, after: &str) -> Vec<E
 }
 
 #[test]
-fn no_published_text_forges_an_event_or_a_field() {
+fn published_text_can_not_inject_sse_events_or_fields() {
     let runtime = Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let cluster = runtime.block_on(Cluster::of(1));
     let (client, node) = (cluster.client.clone(), cluster.url(0));
@@ -109,7 +109,7 @@ fn no_published_text_forges_an_event_or_a_field() {
 }
 
 #[tokio::test]
-async fn no_input_stops_a_node() {
+async fn malformed_input_is_rejected_and_crashes_no_node_even_on_log_replay() {
     let mut cluster = Cluster::of(3).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     let deep = format!("{{\"value\": {}1{}}}", "[".repeat(100), "]".repeat(100));

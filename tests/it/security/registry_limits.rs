@@ -21,7 +21,7 @@ fn rooms(count: usize) -> String {
 }
 
 #[tokio::test]
-async fn the_member_limit_of_the_leader_also_applies_to_topics_that_do_not_exist() {
+async fn the_presence_member_limit_is_set_by_the_leader_and_also_covers_nonexistent_topics() {
     let mut cluster = Cluster::without_nodes(&[]);
     cluster.add(&["--presence", "room:*", "--max-members", "5", "--bootstrap"]).await;
     let first = cluster.nodes[0].startup_info().peer.clone();
@@ -46,7 +46,7 @@ async fn the_member_limit_of_the_leader_also_applies_to_topics_that_do_not_exist
 }
 
 #[tokio::test]
-async fn the_log_names_a_user_who_reads_too_many_topics() {
+async fn the_log_names_a_user_who_exceeds_the_per_user_limit_of_presence_topics() {
     let cluster = Cluster::with(1, &["--presence", "**"]).await;
     let mut pages = Vec::new();
     for page in 0..5 {
@@ -61,7 +61,7 @@ async fn the_log_names_a_user_who_reads_too_many_topics() {
 }
 
 #[tokio::test]
-async fn at_the_limit_the_user_with_the_most_tickets_loses_one_but_revocations_are_never_evicted() {
+async fn the_ticket_limit_evicts_from_the_largest_holder_but_the_revocation_limit_evicts_nothing() {
     const SECRET: &str = "the-secret-of-tokens-that-only-tests-use";
     let mut cluster = Cluster::without_nodes(&[]);
     let file = cluster.path("secret").display().to_string();
@@ -88,7 +88,7 @@ async fn at_the_limit_the_user_with_the_most_tickets_loses_one_but_revocations_a
 }
 
 #[tokio::test]
-async fn one_subscriber_of_the_hub_does_not_keep_the_others_from_being_listed() {
+async fn a_mercure_subscriber_that_fills_the_subscription_limit_does_not_keep_others_off_the_list() {
     let key = hub::KeyFile::new();
     let settings = ["--mercure-subscriptions", "--mercure-max-subscriptions", "4"];
     let cluster = Cluster::with(1, &key.arguments(&settings)).await;

@@ -154,7 +154,7 @@ async fn a_token_that_is_signed_right_after_a_revocation_has_taken_effect_is_val
 }
 
 #[tokio::test]
-async fn a_token_given_in_place_of_its_id_is_rejected() {
+async fn the_revocation_command_rejects_a_whole_token_given_as_the_token_id() {
     let cluster = cluster(1).await;
     let (code, output) = cluster.revocation_command(&admin(false), &["add", "--id", &ada(SECRETS[0])]).await;
     assert!(code != Some(0) && output.contains("not the token itself"), "{output}");
@@ -225,7 +225,7 @@ async fn removing_a_key_ends_the_streams_and_tickets_of_its_tokens_and_no_others
 }
 
 #[tokio::test]
-async fn a_presence_member_is_shown_with_the_data_of_a_stream_that_is_still_open() {
+async fn presence_data_reverts_to_that_of_an_older_stream_when_the_newer_stream_closes() {
     let cluster = cluster(2).await;
     let publish = cluster.client.publish_request(cluster.url(0), "room", &1.into()).bearer_auth(admin(false));
     cluster.client.send_with_retries(publish).await.expect(201);

@@ -31,7 +31,7 @@ fn check(args: &[&str], variables: &[(&str, &str)], code: i32, expected: &str) {
 }
 
 #[test]
-fn no_secret_is_shown_wherever_it_is_given() {
+fn config_commands_never_print_a_secret_from_a_variable_a_flag_or_the_config_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (variable, secret) in VARIABLES {
         let (of_file, name) = (format!("{variable}_FILE"), variable[5..].to_lowercase().replace('_', "-"));
@@ -105,7 +105,7 @@ fn a_public_key_or_other_non_secret_text_is_rejected_as_a_secret_in_any_variable
 }
 
 #[test]
-fn a_placeholder_only_causes_a_warning_outside_of_production() {
+fn a_placeholder_secret_is_refused_in_production_and_causes_a_warning_elsewhere() {
     let placeholder = "ChangeThisHunter2Secret0123456789012";
     let warning = "a production node refuses it";
     for (variable, _) in VARIABLES.into_iter().filter(|(_, secret)| *secret == SECRET) {
@@ -136,7 +136,7 @@ fn a_secret_that_was_broken_into_lines_is_refused_with_that_cause() {
 }
 
 #[test]
-fn an_invisible_character_in_the_file_of_the_outbox_or_the_webhook_is_named() {
+fn an_invisible_character_in_the_outbox_url_file_or_the_webhook_secret_file_is_reported() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (flag, secret, code) in [("--outbox-url-file", URL, 0), ("--webhook-secret-file", SECRET, 2)] {
         fs::write(&file, format!("{secret}\u{200b}")).expect("written");

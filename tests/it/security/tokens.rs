@@ -74,7 +74,7 @@ async fn a_changed_token_key_takes_effect_without_a_restart() {
 }
 
 #[tokio::test]
-async fn token_keys_are_fetched_from_the_issuer_when_a_token_names_a_new_one_and_on_sighup() {
+async fn the_jwks_is_refetched_on_an_unknown_key_id_and_on_sighup() {
     let directory = tempfile::tempdir().expect("a directory");
     write_keys(directory.path(), "key");
     write_keys(directory.path(), "next");

@@ -54,7 +54,7 @@ async fn a_user_from_an_identity_provider_has_quotas_and_tickets_and_can_be_revo
 }
 
 #[tokio::test]
-async fn verifying_a_token_shows_its_patterns_and_why_a_template_yields_none() {
+async fn token_verify_shows_the_granted_topic_patterns_and_why_a_template_was_omitted() {
     let cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     let token = sign(&secret, json!({ "sub": "ada", "o": null }));

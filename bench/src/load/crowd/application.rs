@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_queue_for_a_worker_and_idle_time_adds_no_capacity() {
+    fn calls_to_the_simulated_app_queue_for_a_worker_and_idle_time_allows_no_burst() {
         let capacity = Capacity::constant(2, 1.0);
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_and_the_time_to_return_do_not_depend_on_how_the_stream_is_split() {
+    fn sse_events_and_the_retry_field_are_parsed_regardless_of_chunk_boundaries() {
         let stream = "\r\n:\nretry: 1476\nevent: repl.ready\nid: k-1\ndata: {}\n\n: a: b\n\nid: k-2\ndata: {\"a\": 1}\n\nid: k-3\n";
         let event = |name: &str, id: &str, data: &str| Event { name: name.into(), id: id.into(), data: data.into() };
         for size in 1..=stream.len() {

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_who_has_left_counts_even_if_they_came_back() {
+    fn the_presence_log_counts_a_leave_even_if_the_user_rejoins() {
         assert_eq!(replay(&[(0, 0, "joined"), (1, 1, "joined")]), Some((2, 0)));
         assert_eq!(replay(&[(0, 0, "joined"), (1, 1, "joined"), (0, 0, "left")]), Some((1, 1)));
         assert_eq!(replay(&[(0, 0, "joined"), (0, 0, "left"), (0, 0, "joined")]), Some((1, 1)));

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_in_which_a_stream_can_be_wrong_is_counted() {
+    fn missing_duplicate_reordered_and_corrupt_messages_and_gaps_are_counted() {
         let [first, to_group, second] = [message(9, OWN, 1), message(10, GROUP, 1), message(11, OWN, 2)];
         let damaged = second.replace(r#""text":""#, r#""text":"x"#);
         let foreign = message(12, 7, 1);

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cost_above_its_target_is_shown_and_fails_nothing() {
+    fn a_missed_performance_target_is_reported_but_does_not_fail_the_run() {
         let outcome = Outcome::SignIn { minimum_seconds: 10.0, application: Usage::default() };
         let costly = Measurement { peak_gb: 12.1, outcome, ..flawless() };
         let missed = costly.figures().into_iter().filter(|figure| figure.is_met == Some(false));

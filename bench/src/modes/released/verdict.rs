@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_must_be_large_in_both_relative_and_absolute_terms() {
+    fn a_regression_must_exceed_both_the_relative_and_the_absolute_threshold() {
         for (kind, old, tolerated, worse) in [
             (Throughput, 1_000.0, 850.0, 800.0),
             (Throughput, 1_000.0, 2_000.0, 0.0),

@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_always_draws_the_same_workload_and_other_seeds_draw_others() {
+    fn a_random_workload_is_deterministic_per_seed_and_differs_between_seeds() {
         let draw = |seed| Scenario::Drawn(seed).workload();
         for seed in 1..100 {
             assert_eq!(draw(seed), draw(seed));

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn fuzz_answers_of_providers() {
+    fn fuzz_llm_provider_response_streams() {
         let corpus = [
             "event: error\ndata: a\n\nping\n\ndata: {\"type\":\"error\",\"errorText\":\"ä\"}\r\n\r\n<h1>",
             "data: {\"choices\":[{\"index\":1,\"delta\":{\"content\":\"a\"},\"finish_reason\":null}]}\n\ndata: [DONE]\n\n",

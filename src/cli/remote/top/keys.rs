@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_bytes_are_ignored() {
+    fn key_presses_are_parsed_from_terminal_input_and_unknown_bytes_are_ignored() {
         let mut keyboard = Keyboard::default();
         let keys: Vec<Key> = b"\x1b[A\x1bOBx\x1b[Cs\x1b[D\x1b\x1b[5~kj\xc3\xa4\x03q"
             .iter()

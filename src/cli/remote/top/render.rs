@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn thirty_nodes_leave_room_for_the_topics() {
+    fn a_long_node_list_is_truncated_so_that_topics_fit_on_the_screen() {
         let mut nodes = [("learner", "up"); 30];
         (nodes[0], nodes[20], nodes[25]) = (("leader", "up"), ("learner", "draining"), ("follower", "up"));
         let mut load = load();

@@ -255,7 +255,7 @@ fn if_a_callback_panics_the_log_fails_and_all_callers_get_an_error() {
 }
 
 #[test]
-fn changes_that_would_leave_a_hole_are_refused() {
+fn appends_and_truncations_that_would_make_the_log_non_contiguous_are_refused() {
     let (_dir, log) = new_log(small());
     append(&log, 0..10, 16);
     wait_for_callback(|done| log.purge(index(4), Bytes::from_static(b"log id"), done)).expect("durable");
@@ -340,7 +340,7 @@ fn a_truncated_log_reopens_correctly_after_the_truncated_segments_are_deleted() 
 }
 
 #[test]
-fn a_callback_may_drop_the_last_handle() {
+fn dropping_the_last_log_handle_in_an_append_callback_does_not_deadlock() {
     let (_dir, log) = new_log(small());
     let last = log.clone();
     let (sender, receiver) = mpsc::channel();
@@ -367,7 +367,7 @@ fn reading_a_damaged_entry_is_an_error() {
 }
 
 #[test]
-fn a_long_log_keeps_only_the_newest_segment_and_the_synced_offset_open() {
+fn a_log_with_many_segments_keeps_only_two_files_open() {
     let (dir, log) = new_log(small());
     (0..40).for_each(|i| append(&log, i..i + 1, 5000));
     drop(log);

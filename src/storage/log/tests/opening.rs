@@ -19,7 +19,7 @@ fn patch(path: &PathBuf, offset: u64, bytes: &[u8]) {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn opening_a_log_with_a_missing_segment_fails_and_names_the_file() {
     let dir = hundred_entries();
     fs::remove_file(&segments(&dir)[2]).expect("deleted");
     assert_open_fails(&dir, "0000000000000003.seg is missing");
@@ -110,7 +110,7 @@ fn without_synced_offset_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> 
 }
 
 #[test]
-fn a_torn_write_is_cut_off_with_the_intact_records_that_follow() {
+fn recovery_truncates_the_log_at_a_torn_write_even_if_intact_records_follow() {
     let (dir, tear) = log_with_unsynced_write();
     patch(&segments(&dir)[0], tear, &[0; 256]);
     let log = reopen(&dir);
@@ -190,7 +190,7 @@ fn recovery_ignores_a_forged_record_in_a_payload() {
 }
 
 #[test]
-fn opening_syncs_what_it_has_read() {
+fn opening_a_log_fsyncs_the_recovered_entries() {
     static SYNCS: AtomicU64 = AtomicU64::new(0);
     let dir = hundred_entries();
     let sync = |file: &File| {

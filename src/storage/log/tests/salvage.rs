@@ -34,7 +34,7 @@ fn is_accepted(dir: &TempDir) -> bool {
 }
 
 #[test]
-fn damage_is_accepted_only_if_it_can_hide_neither_the_vote_nor_a_needed_entry() {
+fn salvage_accepts_a_damaged_log_only_if_the_vote_and_all_needed_entries_are_intact() {
     let dir = written_log();
     let newest = segments(&dir).pop().expect("a segment");
     let intact = fs::read(&newest).expect("a file");

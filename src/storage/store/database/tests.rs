@@ -14,7 +14,7 @@ fn commit(database: &mut Database, rows: impl IntoIterator<Item = (Vec<u8>, Opti
 }
 
 #[test]
-fn a_large_row_that_shrinks_or_is_deleted_leaves_no_parts() {
+fn shrinking_or_deleting_a_large_row_leaves_no_orphaned_fragments() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut database = create(dir.path());
     let empty = database.sled.db.len();
@@ -100,7 +100,7 @@ fn missing_and_outdated_rows_are_detected_when_the_store_is_opened() {
 }
 
 #[test]
-fn another_version_is_refused() {
+fn a_database_with_an_unknown_format_version_is_refused() {
     let version = add_crc(VERSION_KEY, &7_u32.to_le_bytes());
     let refused = refusal(|db| drop(db.insert(layout::internal_key(VERSION_KEY), version).expect("writes")));
     assert!(matches!(refused, StoreError::Version { found: 7, known: FORMAT_VERSION, .. }));

@@ -88,7 +88,7 @@ async fn kill_leader_and_publish(cluster: &mut Cluster) -> usize {
 
 #[tokio::test]
 #[ignore = "needs root, for network namespaces"]
-async fn a_cluster_fails_over_while_dns_is_down_and_warns_only_of_the_names() {
+async fn a_cluster_fails_over_while_dns_is_down_and_reports_unresolved_names_not_unreachable_peers() {
     NameServer::run(async |dns| {
         let mut cluster = named_cluster(dns).await;
         dns.set_behaviour(Behaviour::Silent);
@@ -130,7 +130,7 @@ async fn while_dns_is_slow_a_cluster_fails_over_and_nodes_join_and_return_at_new
 
 #[tokio::test]
 #[ignore = "needs root, for network namespaces"]
-async fn another_cluster_at_a_remembered_address_keeps_accepting_writes() {
+async fn another_cluster_at_the_cached_ip_address_of_a_dead_peer_keeps_accepting_writes() {
     NameServer::run(async |dns| {
         let mut cluster = named_cluster(dns).await;
         dns.set_behaviour(Behaviour::Failing);
@@ -156,7 +156,7 @@ async fn another_cluster_at_a_remembered_address_keeps_accepting_writes() {
 
 #[tokio::test]
 #[ignore = "needs root, for network namespaces"]
-async fn commands_and_the_auth_url_wait_for_slow_dns_and_use_no_remembered_address() {
+async fn cli_commands_and_auth_calls_wait_for_slow_dns_and_auth_calls_use_no_stale_ip_address() {
     NameServer::run(async |dns| {
         // The application closes each connection, so each call needs an address.
         let calls = Arc::new(AtomicUsize::new(0));

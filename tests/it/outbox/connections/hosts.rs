@@ -7,7 +7,7 @@ use crate::support::cluster::ReservedAddress;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn each_host_has_its_own_timeout_and_its_own_error() {
+async fn each_host_of_a_multi_host_database_url_has_its_own_connect_timeout_and_error() {
     let database = Database::new().await;
     // The kernel accepts its connections, and nothing responds.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

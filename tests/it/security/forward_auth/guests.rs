@@ -71,7 +71,7 @@ async fn assert_asked_to_reconnect(stream: Response) {
 }
 
 #[tokio::test]
-async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
+async fn users_served_as_guests_during_auth_overload_later_become_presence_members() {
     const USERS: usize = 30;
     let site = Site::with_public_room().await;
     let held = site.hold_responses().await;
@@ -92,7 +92,7 @@ async fn users_whose_auth_checks_were_skipped_later_become_presence_members() {
 }
 
 #[tokio::test]
-async fn after_an_overdue_auth_call_only_a_signed_in_user_is_asked_to_reconnect() {
+async fn after_a_slow_auth_call_a_signed_in_user_is_asked_to_reconnect_but_a_guest_is_not() {
     let site = Site::with_public_room().await;
     let guest = site.open_room_before_the_response("session=nobody").await;
     let user = site.open_room_before_the_response("session=0").await;
@@ -110,7 +110,7 @@ async fn after_an_overdue_auth_call_only_a_signed_in_user_is_asked_to_reconnect(
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_user_whose_auth_calls_are_always_overdue_is_asked_to_reconnect_only_once() {
+async fn a_user_whose_auth_calls_are_always_slow_is_asked_to_reconnect_only_once() {
     let site = Site::with_public_room().await;
     site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
     assert_asked_to_reconnect(site.open_room_before_the_response("session=0").await).await;
@@ -123,7 +123,7 @@ async fn a_user_whose_auth_calls_are_always_overdue_is_asked_to_reconnect_only_o
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
+async fn users_keep_their_presence_while_their_deferred_auth_checks_are_queued() {
     const USERS: usize = 16;
     let site = Site::with_public_room().await;
     let mut first_streams = Vec::new();
@@ -166,7 +166,7 @@ async fn members_do_not_leave_while_their_skipped_checks_are_queued() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn members_leave_while_skipped_checks_are_queued_for_a_failing_application() {
+async fn deferred_auth_checks_do_not_keep_a_disconnected_user_present_while_the_auth_endpoint_fails() {
     let site = Site::with_public_room().await;
     let member = site.open_room("session=0".to_owned()).await;
     wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
@@ -216,7 +216,7 @@ async fn a_skipped_auth_check_counts_as_overload_only_if_its_stream_is_refused()
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_guest_keeps_their_stream_while_the_application_is_down() {
+async fn a_guest_stream_stays_open_while_the_auth_endpoint_is_down() {
     let site = Site::with_public_room().await;
     site.force_response(Some((502, "")));
     let url = format!("{}/sse?topic=public", site.cluster.url(0));

@@ -37,7 +37,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn a_new_permission_applies_at_once_wherever_a_request_names_its_topic() {
+async fn a_request_for_a_newly_granted_topic_refreshes_the_cached_auth_response() {
     let site = Site::start().await;
     site.application.lock().unwrap().headers = vec![("set-cookie", "session=new")];
     let lines = format!("{}\n", json!({ "topic": "doc", "value": "x".repeat(50_000) })).repeat(4);
@@ -94,7 +94,7 @@ async fn a_request_is_not_rejected_based_on_an_auth_call_that_began_before_it() 
 }
 
 #[tokio::test]
-async fn rejected_requests_cause_at_most_one_call_a_second() {
+async fn forbidden_requests_refresh_the_cached_auth_response_at_most_once_a_second() {
     let site = Site::start().await;
     assert_eq!((site.open("doc").await, site.calls()), (403, 1), "a fresh response is final");
 
@@ -118,7 +118,7 @@ async fn a_cached_auth_response_is_used_while_the_application_fails_but_not_afte
 }
 
 #[tokio::test]
-async fn a_slow_response_does_not_undo_a_later_sign_out() {
+async fn a_slow_auth_response_does_not_undo_a_later_sign_out() {
     let site = Site::with_cached_session().await;
     let held = site.hold_responses().await;
     let sign_out = async {

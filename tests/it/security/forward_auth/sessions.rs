@@ -7,7 +7,7 @@ use super::Site;
 use crate::support::cluster::wait_until;
 
 #[tokio::test]
-async fn the_application_is_asked_once_for_each_session_and_its_claims_apply() {
+async fn the_auth_endpoint_is_called_once_per_session_and_its_claims_apply() {
     let site = Site::start().await;
     assert_eq!(join_all((0..20).map(|_| site.publish("city=Orléans; session=ada"))).await, [201; 20]);
     assert_eq!(site.calls(), 1);
@@ -106,7 +106,7 @@ async fn no_user_loses_presence_while_auth_calls_are_queued_at_another_node() {
 }
 
 #[tokio::test]
-async fn the_application_is_asked_again_after_an_expiry_or_a_revocation() {
+async fn the_auth_endpoint_is_called_again_after_a_session_expires_or_is_revoked() {
     let site = Site::start().await;
     let brief = [("cookie", "session=brief")];
     let stream = site.send(Method::GET, "/sse?topic=user:brief", &brief).await.expect(200);
@@ -178,7 +178,7 @@ async fn cookies_that_the_application_sets_reach_only_the_request_that_caused_th
 }
 
 #[tokio::test]
-async fn a_response_that_may_not_be_stored_is_not_reused() {
+async fn an_auth_response_with_cache_control_no_store_is_not_cached() {
     let site = Site::start().await;
     site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
     assert_eq!(site.publish("session=ada").await, 201);
@@ -237,7 +237,7 @@ async fn a_late_auth_response_serves_the_retried_request_and_is_cached_only_if_i
 }
 
 #[tokio::test]
-async fn a_session_is_checked_again_after_each_auth_call_that_timed_out() {
+async fn a_408_timeout_from_the_auth_endpoint_is_not_cached() {
     let site = Site::start().await;
     site.force_response(Some((408, "")));
     assert_eq!([site.publish("session=ada").await, site.publish("session=ada").await], [503, 503]);
@@ -282,7 +282,7 @@ async fn auth_calls_keep_their_concurrency_permits_after_their_requests_have_giv
 }
 
 #[tokio::test]
-async fn a_full_node_tells_every_stream_of_a_proxy_to_retry_without_asking_the_application() {
+async fn at_the_connection_limit_new_proxied_streams_are_told_to_retry_without_an_auth_call() {
     let site = Site::with(&["--trusted-proxy", "127.0.0.1", "--max-connections", "8"]).await;
     let url = format!("{}/sse?topic=user:ada", site.cluster.url(0));
     let open = async |number: usize| {
