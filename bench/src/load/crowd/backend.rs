@@ -77,6 +77,15 @@ impl Backend {
         })
     }
 
+    /// Sends a request on each connection to the first node. A connection that opened only during a wave of users would
+    /// wait behind their TLS handshakes, and delay its topics by seconds.
+    pub(crate) async fn open_connections(&self, call: &Call) -> Result<()> {
+        for link in self.links.iter().filter_map(|links| links.first()) {
+            link.fetch(call).await.context("the backend can't connect")?;
+        }
+        Ok(())
+    }
+
     /// Starts publishing `user_rate` messages a second to single users, and `group_rate` to groups. Each request
     /// for single users has the messages of `user_batch` of them.
     pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, user_rate: f64, user_batch: usize, group_rate: f64) {

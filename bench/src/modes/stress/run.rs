@@ -62,6 +62,7 @@ impl<'a> Run<'a> {
         let topics = Topics::with_one_group(first_guest + workload.guests, workload.has_room);
         let backend = Arc::new(Backend::new(topics, Protocol::Repl, &route(leader))?);
         backend.create_topics().await?;
+        backend.open_connections(&publish()).await?;
 
         let user_threads = LoadRuntime::start("users")?;
         let party =
