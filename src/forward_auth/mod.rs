@@ -29,7 +29,6 @@ use std::time::Duration;
 use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use reqwest::{Client, redirect};
 use thiserror::Error;
-use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -110,8 +109,6 @@ pub struct ForwardAuth {
     /// The headers that are forwarded.
     names: Vec<HeaderName>,
     verifier: Arc<TokenVerifier>,
-    /// Runs the calls. On the stream threads, their wait behind deliveries would be mistaken for a slow application.
-    runtime: Handle,
     client: OnceCell<Client>,
     permits: Permits,
     deferred_checks: DeferredChecks,
@@ -191,7 +188,7 @@ pub(crate) struct Errors {
 }
 
 impl ForwardAuth {
-    /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`. All calls will run on the current runtime.
+    /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`.
     pub(crate) fn new<'a>(
         url: SecretUrl,
         sites: Vec<OriginPattern>,
@@ -203,7 +200,6 @@ impl ForwardAuth {
             sites,
             names: [COOKIE, AUTHORIZATION].into_iter().chain(extra.filter_map(|name| name.parse().ok())).collect(),
             verifier,
-            runtime: Handle::current(),
             client: OnceCell::new(),
             permits: Permits::new(),
             deferred_checks: DeferredChecks::new(),
@@ -282,7 +278,7 @@ impl ForwardAuth {
 
         if let Some(attempt) = own_attempt {
             // The call runs in its own task, so that it continues if this request is dropped.
-            self.runtime.spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
+            tokio::spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
         }
         self.wait_for(session, &lookup, own_attempt).await
     }

@@ -1,20 +1,16 @@
 //! A node whose threads for streams don't keep up.
 
 use std::io::Write;
-use std::iter;
 use std::net::TcpStream;
 use std::sync::mpsc;
 
 use futures_util::FutureExt;
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use super::sockets::{Server, connect_http_2, get_over_http_2};
 use super::*;
-use crate::forward_auth::{Arrival, ForwardAuth};
 use crate::http::Limits;
-use crate::text::SecretUrl;
 
 /// One thread for streams.
 struct StreamThread(Option<Runtime>);
@@ -154,23 +150,4 @@ async fn after_its_first_publish_an_http_2_connection_can_publish_while_stream_t
     publish("second").await;
     drop(busy);
     read_until(&mut stream, "second").await;
-}
-
-#[tokio::test]
-async fn the_auth_call_of_a_stream_request_does_not_wait_for_the_stream_threads() {
-    let application = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = SecretUrl::new(format!("http://{}", application.local_addr().unwrap()).parse().unwrap());
-    let forward_auth = Arc::new(ForwardAuth::new(url, Vec::new(), iter::empty(), access::options().auth.unwrap()));
-    let arrival = Arrival { headers: &HeaderMap::new(), host: None, client: None, is_from_trusted_proxy: false };
-    let session = forward_auth.session(HeaderMap::new(), arrival, None);
-
-    let thread = StreamThread::start();
-    let _busy = thread.occupy().await;
-    {
-        let stream_runtime = thread.handle();
-        let _entered = stream_runtime.enter();
-        assert!(forward_auth.identify(&session, true, |_| false).now_or_never().is_none());
-    }
-
-    timeout(WAIT_TIMEOUT, application.accept()).await.expect("the node calls the application").unwrap();
 }
