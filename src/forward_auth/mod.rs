@@ -12,6 +12,7 @@
 //! - Before a request is rejected because of a cached or shared response, that response is [refreshed](refresh).
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
+mod call_thread;
 mod concurrency;
 mod deferred;
 mod lookup;
@@ -23,6 +24,7 @@ mod response;
 mod site;
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +34,7 @@ use thiserror::Error;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use self::call_thread::CallThread;
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
 pub(crate) use self::lookup::Lookup;
@@ -109,6 +112,7 @@ pub struct ForwardAuth {
     /// The headers that are forwarded.
     names: Vec<HeaderName>,
     verifier: Arc<TokenVerifier>,
+    call_thread: CallThread,
     client: OnceCell<Client>,
     permits: Permits,
     deferred_checks: DeferredChecks,
@@ -188,18 +192,19 @@ pub(crate) struct Errors {
 }
 
 impl ForwardAuth {
-    /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`.
+    /// Starts the thread for the calls, which forward `Cookie`, `Authorization`, and the headers named in `extra`.
     pub(crate) fn new<'a>(
         url: SecretUrl,
         sites: Vec<OriginPattern>,
         extra: impl Iterator<Item = &'a str>,
         verifier: Arc<TokenVerifier>,
-    ) -> Self {
-        Self {
+    ) -> io::Result<Self> {
+        Ok(Self {
             url,
             sites,
             names: [COOKIE, AUTHORIZATION].into_iter().chain(extra.filter_map(|name| name.parse().ok())).collect(),
             verifier,
+            call_thread: CallThread::start()?,
             client: OnceCell::new(),
             permits: Permits::new(),
             deferred_checks: DeferredChecks::new(),
@@ -207,7 +212,7 @@ impl ForwardAuth {
             was_late: Cache::default(),
             poll_results: PollResults::default(),
             state: Mutex::default(),
-        }
+        })
     }
 
     /// The headers of a request that the application gets. Each has one value: HTTP/2 splits `Cookie`, which must be joined
@@ -278,7 +283,7 @@ impl ForwardAuth {
 
         if let Some(attempt) = own_attempt {
             // The call runs in its own task, so that it continues if this request is dropped.
-            tokio::spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
+            self.call_thread.spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
         }
         self.wait_for(session, &lookup, own_attempt).await
     }

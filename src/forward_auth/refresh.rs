@@ -53,7 +53,7 @@ impl ForwardAuth {
 
         let lookup = Lookup::default();
         state.refreshes.insert(session.key, Refresh { lookup: lookup.clone(), due, waiting: 1 });
-        tokio::spawn(Arc::clone(self).run_refresh(session.clone(), lookup.clone(), due));
+        self.call_thread.spawn(Arc::clone(self).run_refresh(session.clone(), lookup.clone(), due));
         Some((lookup, Some(Attempt::Refresh)))
     }
 

@@ -1,7 +1,8 @@
 //! A node whose threads for streams don't keep up.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::iter;
+use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc;
 
 use futures_util::FutureExt;
@@ -10,7 +11,9 @@ use tokio::sync::oneshot;
 
 use super::sockets::{Server, connect_http_2, get_over_http_2};
 use super::*;
+use crate::forward_auth::{Arrival, ForwardAuth};
 use crate::http::Limits;
+use crate::text::SecretUrl;
 
 /// One thread for streams.
 struct StreamThread(Option<Runtime>);
@@ -150,4 +153,27 @@ async fn after_its_first_publish_an_http_2_connection_can_publish_while_stream_t
     publish("second").await;
     drop(busy);
     read_until(&mut stream, "second").await;
+}
+
+#[tokio::test]
+async fn an_auth_call_waits_neither_for_the_stream_threads_nor_for_those_of_raft() {
+    let application = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = SecretUrl::new(format!("http://{}", application.local_addr().unwrap()).parse().unwrap());
+    let verifier = access::options().auth.unwrap();
+    let forward_auth = Arc::new(ForwardAuth::new(url, Vec::new(), iter::empty(), verifier).unwrap());
+    let arrival = Arrival { headers: &HeaderMap::new(), host: None, client: None, is_from_trusted_proxy: false };
+    let session = forward_auth.session(HeaderMap::new(), arrival, None);
+
+    let thread = StreamThread::start();
+    let _busy = thread.occupy().await;
+    {
+        let stream_runtime = thread.handle();
+        let _entered = stream_runtime.enter();
+        assert!(forward_auth.identify(&session, true, |_| false).now_or_never().is_none());
+    }
+
+    // This blocks the only thread of the test's runtime, on which Raft would run.
+    let (accepted, connection) = mpsc::channel();
+    std::thread::spawn(move || accepted.send(application.accept()));
+    connection.recv_timeout(WAIT_TIMEOUT).expect("the node calls the application").unwrap();
 }
