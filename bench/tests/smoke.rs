@@ -345,13 +345,15 @@ fn the_crowd_mode_fails_if_not_all_users_come_online() {
 #[test]
 fn the_stress_mode_serves_all_clients_after_each_disturbance() {
     let rows = rows("stress --scale-down 100 --patience 120");
-    assert_eq!(rows.len(), 4);
+    assert_eq!(rows.len(), 5);
     for row in &rows {
         assert_eq!(count(&row["new_users"], "without_stream"), 0, "{row}");
         assert_positive(row, &["delivered", "first_ack_seconds"]);
     }
     let guests = &rows[0];
     assert!(count(&guests["application"], "calls") > 1, "the cookies of guests are checked too: {guests}");
+    let https_sessions = &rows[4];
+    assert_eq!(count(https_sessions, "unchecked_sessions"), 0, "{https_sessions}");
 }
 
 #[test]

@@ -490,6 +490,10 @@ fn spawn(setup: &Setup, dir: &Path, flags: &[String]) -> Result<Server> {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("REPL_")) {
         command.env_remove(name);
     }
+    if setup.trusts_own_certificate {
+        let [certificate, _key] = write_identity(dir)?;
+        command.env("SSL_CERT_FILE", certificate);
+    }
 
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(&ready_file);
     command.env("REPL_LOG_LEVEL", "warn").args(["--log-format", "text"]).args(flags).args(&setup.flags);

@@ -27,6 +27,8 @@ pub(crate) struct Setup {
     pub(crate) cloud: Cloud,
     /// Further flags of `repl`.
     pub(crate) flags: Vec<String>,
+    /// Whether the outgoing connections of `repl` accept the benchmark's self-signed certificate.
+    pub(crate) trusts_own_certificate: bool,
     /// The header line with a token for asking `repl` about its cluster, if the flags make it need one.
     pub(crate) authorization: String,
     /// The time limit for starting and measuring one system under one workload.
@@ -47,6 +49,7 @@ impl Setup {
             clients: Clients::default(),
             cloud: Cloud::default(),
             flags: Vec::new(),
+            trusts_own_certificate: false,
             authorization: String::new(),
             timeout: Duration::MAX,
         }

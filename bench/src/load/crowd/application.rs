@@ -22,8 +22,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
-use super::lock;
+use super::{https, lock};
 use crate::meter::counts::to_f64;
+use crate::wire::SERVER_NAME;
 
 /// How long a node may cache the application's answer about a session. The manual's auth route uses the same value.
 const CLAIMS_LIFE_SECONDS: i64 = 300;
@@ -61,13 +62,20 @@ struct Queue {
 }
 
 impl Application {
-    /// Starts the application on `runtime`, where it serves until that runtime ends.
-    pub(crate) async fn start(capacity: Capacity, runtime: &Handle) -> Result<Self> {
+    /// Starts the application on `runtime`, where it serves until that runtime ends. With TLS, it keeps no connection open.
+    pub(crate) async fn start(capacity: Capacity, has_tls: bool, runtime: &Handle) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let url = format!("http://{}/auth", listener.local_addr()?);
+        let address = listener.local_addr()?;
         let queue = Arc::new(Mutex::new(Queue::new(capacity, Instant::now())));
         let router = Router::new().route("/auth", get(identify)).with_state(Arc::clone(&queue));
-        runtime.spawn(axum::serve(listener, router).into_future());
+
+        let url = if has_tls {
+            runtime.spawn(https::serve(listener, router)?);
+            format!("https://{SERVER_NAME}:{}/auth", address.port())
+        } else {
+            runtime.spawn(axum::serve(listener, router).into_future());
+            format!("http://{address}/auth")
+        };
         Ok(Self { url, queue })
     }
 

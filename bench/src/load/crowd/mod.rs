@@ -8,6 +8,7 @@
 mod application;
 mod backend;
 mod events;
+mod https;
 mod nodes;
 mod presence;
 mod protocol;

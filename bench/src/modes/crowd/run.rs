@@ -55,7 +55,8 @@ impl<'a> Run<'a> {
         let user_threads = LoadRuntime::start("users")?;
         let backend_threads = LoadRuntime::start("backend")?;
         let application = if behaviour.credentials == Credentials::Session {
-            Some(Application::start(options.application, backend_threads.handle()).await?)
+            let has_tls = false;
+            Some(Application::start(options.application, has_tls, backend_threads.handle()).await?)
         } else {
             None
         };

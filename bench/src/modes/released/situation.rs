@@ -10,7 +10,7 @@ const DRAWS_PER_SEED: u64 = 1_000;
 /// How long a drawn situation may take to become normal again. The users of a lost node leave after 22 s.
 const DRAWN_PATIENCE_SECONDS: u32 = 24;
 
-static FIXED: [Fixed; 10] = [
+static FIXED: [Fixed; 11] = [
     Fixed::unpinned("publish", "publish --systems repl-3 --publishers 64 --seconds 3"),
     Fixed::pinned("users", "users --users 1000 --rate 500 --transport h2 --tokens --seconds 3"),
     Fixed::pinned("fanout", "fanout --subscribers 1000 --seconds 3"),
@@ -24,6 +24,7 @@ static FIXED: [Fixed; 10] = [
     Fixed::pinned("busy-topic", "stress --scenarios busy-topic"),
     Fixed::pinned("pause", "stress --scenarios pause"),
     Fixed::unpinned("lost-majority", "stress --scenarios lost-majority"),
+    Fixed::pinned("https-sessions", "stress --scenarios https-sessions"),
     Fixed::unpinned("distance", "distance --seconds 3"),
     Fixed::unpinned(
         "volume",

@@ -49,11 +49,14 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 
         let application_threads = LoadRuntime::start("application")?;
         let application = match workload.application {
-            Some(capacity) => Some(Application::start(capacity, application_threads.handle()).await?),
+            Some(capacity) => {
+                Some(Application::start(capacity, workload.application_has_tls, application_threads.handle()).await?)
+            }
             None => None,
         };
         if let Some(Application { url, .. }) = &application {
             under_test = under_test.with_flags(&["--auth-url", url, "--anonymous-subscribe=group:*"]);
+            under_test.setup.trusts_own_certificate = workload.application_has_tls;
         }
 
         let measure = async |running: &mut RunningSystem| {

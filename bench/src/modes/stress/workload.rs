@@ -42,6 +42,8 @@ pub(crate) enum Scenario {
     BusyTopic,
     Pause,
     LostMajority,
+    /// The users of a lost node come to a small leader, and each session check needs a TLS handshake.
+    HttpsSessions,
     /// The workload is drawn at random with this seed.
     Drawn(u64),
 }
@@ -68,10 +70,13 @@ pub(super) struct Workload {
     pub(super) has_room: bool,
     /// If there is an application, it checks the sessions of new users. Otherwise they have tokens.
     pub(super) application: Option<Capacity>,
+    /// Whether each call to the application needs a new TLS connection.
+    pub(super) application_has_tls: bool,
 }
 
 impl Scenario {
-    pub(crate) const FIXED: [Self; 4] = [Self::Guests, Self::BusyTopic, Self::Pause, Self::LostMajority];
+    pub(crate) const FIXED: [Self; 5] =
+        [Self::Guests, Self::BusyTopic, Self::Pause, Self::LostMajority, Self::HttpsSessions];
 
     /// The name on the command line.
     pub(crate) fn name(self) -> &'static str {
@@ -80,6 +85,7 @@ impl Scenario {
             Self::BusyTopic => "busy-topic",
             Self::Pause => "pause",
             Self::LostMajority => "lost-majority",
+            Self::HttpsSessions => "https-sessions",
             Self::Drawn(_) => "drawn",
         }
     }
@@ -102,6 +108,7 @@ impl Scenario {
             broadcast_rate: 1.0,
             has_room: false,
             application: None,
+            application_has_tls: false,
         };
         match self {
             // The application could check the new users twice as fast as they arrive.
@@ -118,6 +125,15 @@ impl Scenario {
             },
             Self::Pause => Workload { disturbance: Disturbance::Pause, new_users: 900, ..light },
             Self::LostMajority => Workload { disturbance: Disturbance::LostMajority, ..light },
+            Self::HttpsSessions => Workload {
+                disturbance: Disturbance::LostNode,
+                cores: Some(0.15),
+                new_users: 1_000,
+                arrival_seconds: 1.0,
+                application: Some(Capacity::constant(200, 0.02)),
+                application_has_tls: true,
+                ..light
+            },
             Self::Drawn(seed) => Workload::draw(&mut Rng::with_seed(seed)),
         }
     }
@@ -169,6 +185,7 @@ impl Workload {
             broadcast_rate: broadcast_rate.round().max(IDLE_RATE),
             has_room,
             application,
+            application_has_tls: false,
         }
     }
 
@@ -203,6 +220,9 @@ impl fmt::Display for Workload {
 
         if let Some(application) = self.application {
             write!(f, "; {guests} guests; an application with {application}")?;
+        }
+        if self.application_has_tls {
+            write!(f, ", over HTTPS")?;
         }
         Ok(())
     }
