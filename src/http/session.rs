@@ -149,8 +149,11 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
     let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
     // The call is boxed, so that it doesn't make the future of every request larger.
-    let Identity { user, cookies, is_fresh, overdue_lookup } =
-        Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
+    let check = Box::pin(forward_auth.identify(&session, will_retry, is_revoked));
+    let Identity { user, cookies, is_fresh, overdue_lookup } = match overload {
+        Some(overload) => overload.await_session_check(check).await,
+        None => check.await,
+    };
 
     if let Some(overload) = overload
         && is_fresh

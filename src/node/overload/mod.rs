@@ -28,9 +28,11 @@ mod turns;
 mod unchecked_streams;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
@@ -157,6 +159,19 @@ impl Overload {
             self.schedule_retry(interval.max(RETRY_INTERVAL_MIN), RETURN_LONG);
             self.retry_delay()
         })
+    }
+
+    /// Awaits the session check of an admitted stream. If that has to wait for the application, the stream continues with a
+    /// [low priority](turns), because results may arrive faster than the node can open streams.
+    pub(crate) async fn await_session_check<T>(&self, check: impl Future<Output = T>) -> T {
+        let mut check = pin!(check);
+        if let Some(cached) = check.as_mut().now_or_never() {
+            return cached;
+        }
+
+        let result = check.await;
+        self.turns.wait().await;
+        result
     }
 
     /// How much longer than usual a client that is shed now should wait before it retries.

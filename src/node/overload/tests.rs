@@ -479,3 +479,30 @@ async fn no_client_waits_for_admission_once_budget_refills_have_stopped() {
     assert!(waiting.await.is_some());
     assert!(overload.admit_handshake(SECOND).await.is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn message_delivery_has_priority_over_streams_whose_session_checks_end_at_once() {
+    let overload = Arc::new(Overload::new(1));
+    let (opened, mut opened_count) = watch::channel(0);
+    let mut clients = JoinSet::new();
+    for _ in 0..3_000 {
+        let (overload, opened) = (overload.clone(), opened.clone());
+        clients.spawn(async move {
+            overload.await_session_check(sleep(SECOND)).await;
+            opened.send_modify(|count| *count += 1);
+        });
+    }
+
+    // The delivery enters the run queue when the first stream opens.
+    let delivery = tokio::spawn(async move { *opened_count.wait_for(|count| *count > 0).await.unwrap() });
+    let opened_before_delivery = delivery.await.unwrap();
+    assert!(opened_before_delivery < 100, "{opened_before_delivery}");
+
+    clients.join_all().await;
+    assert_eq!(*opened.borrow(), 3_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_with_a_cached_session_waits_for_no_turn() {
+    assert_eq!(Overload::new(1).await_session_check(async { "user" }).now_or_never(), Some("user"));
+}

@@ -1,8 +1,9 @@
 //! Lets deliveries overtake the work that a new client causes outside of any CPU budget.
 //!
-//! A node must parse every request for a stream, and reject those that it can't serve. Each step is cheap, but
-//! thousands of them in the run queue would keep a small node from delivering for seconds. These steps therefore wait
-//! here for their *turn*, and enter the run queue in small batches. They still get all CPU time that is left over.
+//! A node must parse every request for a stream, reject those that it can't serve, and continue those whose sessions were
+//! checked. Each step is cheap, but thousands of them in the run queue would keep a small node from delivering for seconds.
+//! These steps therefore wait here for their *turn*, and enter the run queue in small batches. They still get all CPU time
+//! that is left over.
 
 use std::time::Duration;
 
