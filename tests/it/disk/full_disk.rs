@@ -111,6 +111,8 @@ async fn health_warns_if_a_node_is_low_on_disk_and_stopping_another_fails_publis
     };
     wait_until("health counts on no spare node", async || says("Can't lose another node").await).await;
     cluster.nodes[2].stop().await;
+    // Health includes the findings of the other node, which may notice the stop first.
+    client.wait_for_view(&url, "the node is down", |view| view.ids(|member| member.state == "down").len() == 1).await;
     wait_until("health names the cause", async || says("some voters are down").await).await;
     let refused = client.send(client.publish_request(&url, "orders", &json!("refused"))).await.expect(503);
     assert_eq!(refused.code().as_deref(), Some("no-leader"));
