@@ -50,11 +50,12 @@ const PLAN: [(Load, usize, usize); 5] = [
     (Load::MatchedTopics, 1_000, MATCHED_TOPICS - 1_000),
 ];
 
-/// The memory of a checkpoint is freed during later ones, so the lowest of several counts is taken.
-const COUNTS_BEFORE: usize = 6;
+/// The memory of a checkpoint is freed during later ones, so the lowest of several counts is taken. sled frees each full
+/// write buffer of 512 KiB through epoch-based reclamation, which can take 40 checkpoints.
+const COUNTS_BEFORE: usize = 50;
 
 /// Counting ends as soon as the memory is back, so only a leak takes them all.
-const COUNTS_AFTER_MAX: usize = 30;
+const COUNTS_AFTER_MAX: usize = 300;
 
 /// What a node may keep is small, so that it soon has all of it.
 const SETTINGS: [(&str, &str); 12] = [
