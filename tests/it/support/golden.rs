@@ -19,5 +19,5 @@ pub(crate) fn check_at(name: &str, text: &str) {
     }
 
     let golden = fs::read_to_string(&path).unwrap_or_default();
-    assert!(text == golden, "{name} is out of date; `make golden` writes it:\n{text}");
+    similar_asserts::assert_eq!(golden: golden, actual: text, "{name} is out of date; `make golden` writes it");
 }
