@@ -47,7 +47,7 @@ fix: ## Format, and mend what clippy can mend
 # Modules whose tests compare texts with files.
 GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: config::
 
-golden: ## Update the texts that tests compare with. Review the changes before you commit them
+golden: linters ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)
 	tests/verify/npm-run clients/ts docs
 

@@ -296,6 +296,10 @@ function stepsOf(target) {
   return commands.match(/tests\/verify\/all (.*)/)[1].split(/ +/)
 }
 
+test('make golden installs the tool that generates the API reference of the client, without the full setup', () => {
+  assert.deepEqual(setupsOf('golden'), ['tests/verify/setup linters'])
+})
+
 test('make check and each of its steps install only the linters', () => {
   assert.deepEqual(setupsOf('IN_ORDER=1', ...stepsOf('check')), ['tests/verify/setup linters'])
   for (const step of ['check-pages', 'check-scripts', 'check-client', 'check-python']) {
