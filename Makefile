@@ -7,7 +7,7 @@ ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The last release. The test of an upgrade starts from it, and `make test-released` runs its tests.
-FROM ?= 8a4598d2
+FROM ?= a54dd2e7
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1

@@ -52,7 +52,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: repl
-          image: repl:0.8.0
+          image: repl:0.9.0
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
