@@ -2,21 +2,21 @@
 //!
 //! - `node.tar.gz`, the data directory of a node that was killed while it wrote: a checkpoint, and a log that goes further;
 //! - `backup.repl`, taken from that node by `repl backup save`;
-//! - `expected.json`, all topics and messages that the released build then served from them, and its policies and Mercure
-//!   updates if it had any.
+//! - `expected.json.gz`, all topics and messages that the released build then served from them, and its policies and
+//!   Mercure updates if it had any.
 //!
 //! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
 //!
-//! [`api`] does the same for programs: it names all that the crate has made public. a622645, b8a3ba02, eeb29e85 and
-//! 8a4598d2 added nothing to that.
+//! [`api`] does the same for programs: it names all that the crate has made public. a622645, b8a3ba02, eeb29e85,
+//! 8a4598d2 and a54dd2e7 added nothing to that.
 
 mod api;
 
-use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs, io};
 
+use flate2::read::GzDecoder;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -24,8 +24,8 @@ use serde_json::{Value, json};
 use crate::support::cluster::{Client, Cluster, hub, with_timeout};
 use crate::support::repository::root;
 
-const RELEASED: [&str; 8] =
-    ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2"];
+const RELEASED: [&str; 9] =
+    ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2", "a54dd2e7"];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
@@ -72,8 +72,9 @@ fn prepare(cluster: &mut Cluster) -> usize {
 }
 
 fn expected(commit: &str) -> Value {
-    let text = fs::read(file(commit, "expected.json")).expect("a file");
-    let mut expected: Value = serde_json::from_slice(&text).expect("JSON");
+    let compressed = fs::read(file(commit, "expected.json.gz")).expect("a file");
+    let text = io::read_to_string(GzDecoder::new(&compressed[..])).expect("gzip");
+    let mut expected: Value = serde_json::from_str(&text).expect("JSON");
     for list in ["policies", "updates"] {
         expected.as_object_mut().expect("an object").entry(list).or_insert(json!([]));
     }
@@ -89,7 +90,7 @@ fn arguments<'a>(expected: &Value, key: &'a hub::KeyFile) -> Vec<&'a str> {
     if has_hub(expected) { key.arguments(&["--mercure-history-age", "3650d"]) } else { Vec::new() }
 }
 
-/// What a node serves, in the shape of `expected.json`.
+/// What a node serves, in the shape of `expected.json.gz`.
 async fn served(client: &Client, node: &str, expected: &Value) -> Value {
     client.wait_for_readyz(node, 200).await;
     let mut served = json!({
