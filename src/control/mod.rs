@@ -11,7 +11,7 @@
 //! | `failure_detector`, `report` | which peers respond, what they report, and when this node was paused |
 //! | `connection_checks` | between which nodes no new connection can be opened |
 //! | `join_problems` | why a node has not joined yet, and when to log that |
-//! | `readiness` | whether the node serves, and whether the next node may be stopped |
+//! | `readiness`, `link_wait` | whether the node serves, and whether the next node may be stopped |
 //! | `capacity` | whether the disks have room for a publish, or for changes of topics |
 //! | `monitor`, `removals` | the health of the cluster, its events and its load |
 //! | `grace`, `isolation` | when absent users leave, and when a node that can't write or deliver sends its streams away |
@@ -28,6 +28,7 @@ pub(crate) mod failure_detector;
 pub(crate) mod grace;
 pub(crate) mod isolation;
 pub(crate) mod join_problems;
+mod link_wait;
 pub(crate) mod monitor;
 pub(crate) mod policies;
 pub(crate) mod readiness;

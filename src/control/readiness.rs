@@ -2,10 +2,13 @@
 //!
 //! Orchestrators stop the next node as soon as the previous one is ready. A future voter therefore fails readiness
 //! probes until it can vote, even though it already serves. A new voter also fails them until the cluster could lose
-//! another voter.
+//! another voter, and any started voter until it is [linked with the others](super::link_wait).
+
+use std::collections::BTreeSet;
 
 use thiserror::Error;
 
+use super::link_wait::{LinkWait, ready_voters};
 use super::{ClusterState, Member, NodeState};
 use crate::domain::{NodeId, majority};
 use crate::health::Finding;
@@ -49,6 +52,8 @@ pub(crate) enum ProbeFailure {
     NoVote,
     #[error("the cluster can't spare one without {}, which must come back or be removed", names(missing))]
     RolloutHeld { missing: Vec<NodeId> },
+    #[error("the node has no link in both directions with {} yet, perhaps because of a DNS cache", names(voters))]
+    NotLinked { voters: Vec<NodeId> },
 }
 
 /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
@@ -101,25 +106,44 @@ pub(crate) struct Rollout {
     /// Whether this node has joined as a future voter since it started. If so, it may be replacing a voter that is
     /// still listed as a member.
     has_joined: bool,
-    /// Whether the rollout may continue. This is never reset, because later failures of other nodes must not take this
-    /// node out of a load balancer.
+    /// Whether the cluster's voters let the rollout continue. This is never reset, because later failures of other nodes
+    /// must not take this node out of a load balancer.
     is_done: bool,
+    link_wait: LinkWait,
+    /// Whether the node has passed a probe, or would have. A link that breaks later doesn't make it unready.
+    has_been_ready: bool,
 }
 
 impl Rollout {
     pub(crate) fn new(has_joined: bool) -> Self {
-        Self { has_joined, is_done: false }
+        Self { has_joined, is_done: false, link_wait: LinkWait::default(), has_been_ready: false }
+    }
+
+    /// Records that a status request of another node has arrived.
+    pub(crate) fn record_caller(&mut self, node: NodeId) {
+        if !self.has_been_ready {
+            self.link_wait.record_caller(node);
+        }
     }
 
     /// Answers a readiness probe. It succeeds if this node [serves](readiness), and a rolling restart may go on to stop
     /// the next node.
     pub(crate) fn probe(&mut self, cluster: &ClusterState) -> Result<(), ProbeFailure> {
+        if !self.has_been_ready {
+            self.link_wait.observe(cluster);
+        }
+
         match readiness(cluster) {
-            Ok(()) => self.step(cluster),
+            Ok(()) => self.step(cluster).and_then(|()| self.check_links(cluster)),
             Err(NotReady::NoLeader) if cluster.local.is_disk_stalled => Err(ProbeFailure::DiskStalled),
             Err(NotReady::NoLeader) if cluster.local.has_second_cluster => Err(ProbeFailure::TwoClusters),
             Err(reason) => Err(reason.into()),
         }
+    }
+
+    /// The voters that pass readiness probes, for this node's report.
+    pub(crate) fn ready_voters(&mut self, cluster: &ClusterState) -> BTreeSet<u64> {
+        ready_voters(cluster, self.probe(cluster).is_ok())
     }
 
     /// The finding if this node holds back a rolling restart because a voter is down. A merely slow voter causes none.
@@ -146,6 +170,20 @@ impl Rollout {
         self.is_done = true;
         Ok(())
     }
+
+    fn check_links(&mut self, cluster: &ClusterState) -> Result<(), ProbeFailure> {
+        if self.has_been_ready {
+            return Ok(());
+        }
+
+        let voters = self.link_wait.awaited_voters(cluster);
+        if !voters.is_empty() {
+            return Err(ProbeFailure::NotLinked { voters });
+        }
+
+        self.has_been_ready = true;
+        Ok(())
+    }
 }
 
 fn names(nodes: &[NodeId]) -> String {
@@ -156,7 +194,7 @@ fn names(nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
     use crate::control::LocalState;
-    use crate::control::testing::cluster;
+    use crate::control::testing::{cluster, report};
 
     #[test]
     fn a_failed_readiness_probe_reports_the_root_cause() {
@@ -185,5 +223,22 @@ mod tests {
             assert_eq!(rollout.probe(&cluster(nodes)).is_err(), is_held, "{nodes}");
             assert_eq!(rollout.probe(&cluster("uux")).is_err(), is_held, "after {nodes}");
         }
+    }
+
+    #[test]
+    fn a_link_that_breaks_after_a_node_was_ready_does_not_fail_its_probes() {
+        let mut cluster = cluster("uuu");
+        for id in [2, 3] {
+            report(&mut cluster, id).ready_voters = [2, 3].into();
+        }
+        let mut rollout = Rollout::new(false);
+        rollout.record_caller(NodeId::new(2));
+        assert_eq!(rollout.probe(&cluster), Err(ProbeFailure::NotLinked { voters: vec![NodeId::new(3)] }));
+        assert_eq!(rollout.ready_voters(&cluster), [2, 3].into());
+
+        rollout.record_caller(NodeId::new(3));
+        assert_eq!(rollout.ready_voters(&cluster), [1, 2, 3].into());
+        cluster.members[2].state = NodeState::Down;
+        assert_eq!(rollout.probe(&cluster), Ok(()));
     }
 }

@@ -4,7 +4,7 @@
 //! the digest of its copy, and receives the stable part only if it has changed. The rest of a report is a few numbers,
 //! the *readings*. Older versions send no digest, and receive the whole report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub(crate) struct HealthReport {
     pub(crate) leaderless: bool,
     /// The node [serves requests](super::readiness::readiness). Older versions omit this field.
     pub(crate) ready: bool,
+    /// The ids of the voters that the node knows to pass readiness probes, including its own. Older versions send none.
+    pub(crate) ready_voters: BTreeSet<u64>,
     /// The node has turned away clients that have yet to return.
     pub(crate) overloaded: bool,
     /// Whether the node expects more clients to connect. Absent presence members may be among them, so their removal is

@@ -243,7 +243,7 @@ impl From<ProbeFailure> for Problem {
             ProbeFailure::DiskStalled | ProbeFailure::TwoClusters => {
                 Self::of(ErrorCode::NotReady, format!("Use another node for now: {failure}."))
             }
-            ProbeFailure::NoVote | ProbeFailure::RolloutHeld { .. } => {
+            ProbeFailure::NoVote | ProbeFailure::RolloutHeld { .. } | ProbeFailure::NotLinked { .. } => {
                 Self::of(ErrorCode::NotReady, format!("Don't stop another node yet: {failure}."))
             }
         }

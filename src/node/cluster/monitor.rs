@@ -138,6 +138,10 @@ impl Node {
     }
 
     pub(crate) fn status_reply(&self, request: &GetStatus) -> StatusReply {
+        if let Some(asker) = request.asker {
+            self.inner.rolling_restart.lock().record_caller(asker.node);
+        }
+
         let status = self.inner.observer.own_status();
         let (report, readings) = self.own_report(&self.inner.observer.state()).split(request.asker);
         StatusReply {
@@ -220,9 +224,11 @@ impl Node {
 
         let upgrade_times = inner.formats.upgrade_times(cluster);
         let connection_failures = inner.health_history.connection_failures.lock().clone();
+        let ready_voters = inner.rolling_restart.lock().ready_voters(cluster);
         HealthReport {
             leaderless: local.is_leaderless,
             ready: readiness(cluster).is_ok(),
+            ready_voters,
             failed_links: failed_links(cluster),
             connection_failures,
             stalled_term: cluster.stalled_term(),
