@@ -26,12 +26,21 @@ groups:
           summary: 'no other node can reach node {{ $labels.node }}: `repl check` says why'
           runbook: docs/operations.md#a-node-is-down
 
+      # A node that has just started reports node_cut_off instead of an outage, as long as writes work at other nodes.
       - alert: ReplNoLeader
-        expr: repl_writable == 0 or repl_raft_has_leader == 0
+        expr: (repl_writable == 0 or repl_raft_has_leader == 0) unless on (job, instance) repl_health_finding{code="node_cut_off"}
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has no leader that can commit: nothing can be written; bring back the other nodes, or the network'
+          runbook: docs/operations.md#no-leader
+
+      - alert: ReplNodeCutOff
+        expr: max by (node) (repl_health_finding{code="node_cut_off"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} is running, but has no link with the leader: check its peer address and the network'
           runbook: docs/operations.md#no-leader
 
       - alert: ReplTwoClusters
@@ -321,8 +330,9 @@ groups:
           summary: 'a background task of node {{ $labels.node }} has crashed: report the bug with its log'
           runbook: docs/operations.md#a-background-task-was-restarted
 
+      # A rolling restart of five voters can move the leadership five times.
       - alert: ReplLeaderChanges
-        expr: changes(repl_raft_term[15m]) > 3
+        expr: changes(repl_raft_term[15m]) > 5
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has seen {{ $value }} elections in 15 minutes'

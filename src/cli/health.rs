@@ -47,6 +47,7 @@ fn observations(cluster: &ClusterBody) -> Observations {
         node: NodeId::new(cluster.node),
         leader: cluster.leader.map(NodeId::new),
         writable: cluster.leader.is_some() && has_majority,
+        is_starting_in_working_cluster: false,
         nodes: cluster.nodes.iter().map(node).collect(),
     }
 }

@@ -152,9 +152,17 @@ impl Monitor {
             node: cluster.node,
             leader: cluster.leader().map(|leader| leader.id),
             writable: cluster.is_writable(),
+            is_starting_in_working_cluster: is_starting_in_working_cluster(cluster),
             nodes: cluster.members.iter().map(observe).collect(),
         }
     }
+}
+
+fn is_starting_in_working_cluster(cluster: &ClusterState) -> bool {
+    let has_ready_peer = cluster.others().any(|other| other.responds() && other.reports(|report| report.ready));
+    // A new node knows no members until its first snapshot has arrived, but only a working cluster could have admitted it.
+    let is_new = cluster.members.is_empty();
+    !cluster.local.has_started_serving && (has_ready_peer || is_new)
 }
 
 /// The peers that this node can't call, for [`HealthReport::failed_links`].
@@ -293,6 +301,34 @@ mod tests {
             report(&mut cluster, 3).counters = counters;
             assert_eq!(health(&cluster).has(FindingCode::NodePartitioned), is_cut_off, "{nodes}");
         }
+    }
+
+    #[test]
+    fn a_starting_node_without_a_leader_reports_an_outage_only_if_no_other_node_is_ready() {
+        for (nodes, has_started_serving, is_peer_ready, expected) in [
+            ("uuu", false, true, (Severity::Warning, "node_cut_off")),
+            ("uuu", false, false, (Severity::Critical, "no_leader")),
+            ("uuu", true, true, (Severity::Critical, "no_leader")),
+            ("uxx", false, true, (Severity::Critical, "no_quorum")),
+        ] {
+            let mut cluster = cluster(nodes);
+            cluster.members[0].role = Role::Follower;
+            cluster.local.has_started_serving = has_started_serving;
+            report(&mut cluster, 2).ready = is_peer_ready;
+            report(&mut cluster, 3).ready = false;
+
+            let health = health(&cluster);
+            assert_eq!((health.status, &*codes(&health)[0]), expected, "{nodes} {has_started_serving} {is_peer_ready}");
+        }
+    }
+
+    #[test]
+    fn a_new_node_that_the_leader_has_not_reached_reports_no_outage_but_its_join_problems() {
+        let mut cluster = cluster("");
+        cluster.local.has_started_serving = false;
+        let mut health = health(&cluster);
+        health.explain_outage(&["timed out".to_owned()]);
+        assert_eq!((health.status, health.findings[0].cause.as_deref()), (Severity::Warning, Some("timed out")));
     }
 
     #[test]

@@ -247,6 +247,13 @@ impl Finding {
         Self::new(FindingCode::NodePartitioned, Some(node.id), text, "Check the network between the two, and its disk.")
     }
 
+    pub(super) fn node_awaits_leader(node: NodeId) -> Self {
+        let text = format!("Node {node} has started, and has no link with the leader yet.");
+        let advice = "After a start at a new address, wait for DNS caches to expire. If this lasts over a minute, check \
+                      `--advertise-peer`, and the network between the two.";
+        Self::new(FindingCode::NodePartitioned, Some(node), text, advice)
+    }
+
     pub(crate) fn node_lagging(node: NodeId, messages: u64) -> Self {
         let text = format!("Node {node} is {messages} {} behind.", if messages == 1 { "message" } else { "messages" });
         let advice = "After a start it catches up automatically. Otherwise check its disk, CPU and network.";

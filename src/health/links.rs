@@ -5,8 +5,8 @@ use uuid::Uuid;
 use super::finding::{Finding, FindingCode};
 use crate::domain::NodeId;
 
-pub(super) const CHECK_PEER_ADDRESS: &str =
-    "Check its `--advertise-peer` and `--peer-listen`, and the firewalls between the nodes.";
+pub(super) const CHECK_PEER_ADDRESS: &str = "If its address has just changed, wait for DNS caches to expire. Otherwise \
+     check its `--advertise-peer` and `--peer-listen`, and the firewalls between the nodes.";
 
 impl Finding {
     /// Reports that `node` can't reach the running node `peer`. The peer address appears only in `cause`, which only

@@ -63,9 +63,14 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn of(observations: &Observations) -> Self {
         let writable = observations.writable;
-        let outage = if writable { None } else { Some(outage(observations)) };
+        let is_starting = observations.is_starting_in_working_cluster;
+        let why_unwritable = match (writable, is_starting) {
+            (true, _) => None,
+            (false, true) => Some(Finding::node_awaits_leader(observations.node)),
+            (false, false) => Some(outage(observations)),
+        };
         let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
-        let mut findings: Vec<Finding> = outage
+        let mut findings: Vec<Finding> = why_unwritable
             .into_iter()
             .chain(per_node)
             .chain(headroom::finding(observations))
@@ -86,6 +91,7 @@ impl Health {
             Severity::Warning | Severity::Critical => "Writes work.",
         };
         let summary = match failure_tolerance {
+            _ if !writable && is_starting => "This node can't write yet.".to_owned(),
             _ if !writable => "Nothing can be written.".to_owned(),
             0 if observations.voters().count() == 1 || observations.voters().all(ObservedNode::is_intact) => {
                 format!("{state} No redundancy.")
@@ -97,14 +103,15 @@ impl Health {
         Self { status, writable, failure_tolerance, summary, findings }
     }
 
-    /// Sets the `problems` that keep this node from joining its cluster as the cause of each outage finding that has
-    /// none.
+    /// Sets the `problems` that keep this node from joining its cluster as the cause of each finding that says why
+    /// it can't write, unless that finding has a cause.
     pub(crate) fn explain_outage(&mut self, problems: &[String]) {
-        if problems.is_empty() {
+        if problems.is_empty() || self.writable {
             return;
         }
 
-        for finding in self.findings.iter_mut().filter(|finding| finding.code.is_outage()) {
+        let prevents_writes = |code: FindingCode| code.is_outage() || code == FindingCode::NodePartitioned;
+        for finding in self.findings.iter_mut().filter(|finding| prevents_writes(finding.code)) {
             finding.cause.get_or_insert_with(|| problems.join("; "));
         }
     }

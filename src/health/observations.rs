@@ -14,6 +14,8 @@ pub(crate) struct Observations {
     pub(crate) leader: Option<NodeId>,
     /// Whether the leader reports that it can commit writes.
     pub(crate) writable: bool,
+    /// Whether this node is starting in a cluster that is known to work. Its lack of a leader is then no outage.
+    pub(crate) is_starting_in_working_cluster: bool,
     pub(crate) nodes: Vec<ObservedNode>,
 }
 

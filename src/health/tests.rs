@@ -22,6 +22,7 @@ fn observations(nodes: &str, writable: bool) -> Observations {
         node: own,
         leader: writable.then_some(own),
         writable,
+        is_starting_in_working_cluster: false,
         nodes: (1..).zip(nodes.chars()).map(node).collect(),
     }
 }

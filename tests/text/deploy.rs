@@ -50,7 +50,6 @@ fn every_health_finding_has_a_prometheus_alert() {
     let by_metric = [
         ("no_quorum", "ReplNoLeader"),
         ("no_leader", "ReplNoLeader"),
-        ("node_cut_off", "ReplNoLeader"),
         ("node_down", "ReplMemberDown"),
         ("certificate_expires", "ReplCertificateExpires"),
         ("certificate_expired", "ReplCertificateExpires"),

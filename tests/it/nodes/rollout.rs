@@ -116,3 +116,53 @@ async fn a_node_that_is_down_does_not_block_an_upgrade_to_a_data_format_that_it_
     let response = client.send_with_retries(policy).await;
     assert!(response.status < 300, "{response:?}");
 }
+
+/// Stops a follower of three ready voters. Returns the leader, the stopped follower and the other one.
+async fn stop_follower(cluster: &mut Cluster) -> [usize; 3] {
+    for node in 0..3 {
+        cluster.client.wait_for_readyz(cluster.url(node), 200).await;
+    }
+    let leader = cluster.leader().await;
+    let [stopped, other] = [(leader + 1) % 3, (leader + 2) % 3];
+    assert_eq!(cluster.nodes[stopped].stop().await, Some(0));
+
+    // This takes over two rounds of status requests, so the leader has learned by then that the other follower is ready.
+    let id = cluster.id(stopped);
+    let is_down = |view: &ClusterView| view.ids(|member| member.state == "down") == [id];
+    cluster.client.wait_for_view(cluster.url(leader), "the follower is down", is_down).await;
+    [leader, stopped, other]
+}
+
+#[tokio::test]
+#[ignore = "needs root, for network namespaces"]
+async fn a_restarted_voter_serves_but_is_not_ready_until_the_other_follower_reaches_it() {
+    let mut cluster = Cluster::in_namespaces(3).await;
+    let [_, restarted, other] = stop_follower(&mut cluster).await;
+    cluster.network().cut(restarted, other);
+    cluster.nodes[restarted].start().await;
+    let url = cluster.url(restarted);
+
+    cluster.client.ensure_topic(url, "orders").await;
+    let unlinked = format!("no link in both directions with node {} yet", cluster.id(other));
+    wait_until("the node waits only for the other follower", async || {
+        let probe = cluster.client.get(url, "/readyz").await.expect(503).json();
+        probe["detail"].as_str()?.contains(&unlinked).then_some(())
+    })
+    .await;
+
+    cluster.network().heal();
+    cluster.client.wait_for_readyz(url, 200).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, for network namespaces"]
+async fn a_restarted_node_that_the_leader_has_not_reached_yet_reports_a_warning_and_no_outage() {
+    let mut cluster = Cluster::in_namespaces(3).await;
+    let [leader, restarted, _] = stop_follower(&mut cluster).await;
+    cluster.network().cut(restarted, leader);
+    cluster.nodes[restarted].spawn();
+
+    cluster.nodes[restarted].wait_for_log("has no link with the leader yet").await;
+    let health = cluster.client.get(cluster.url(restarted), "/cluster").await.json()["health"].take();
+    assert_eq!((&health["status"], &health["summary"]), (&json!("warning"), &json!("This node can't write yet.")));
+}
