@@ -1,21 +1,19 @@
 # Adds 1 to 27 ephemeral nodes to the cluster of repl.yaml. They join and leave automatically as the load changes.
-#
-#   kubectl apply --filename deploy/kubernetes/autoscaling.yaml
-#
-# The first ephemeral node upgrades the cluster to data format 11, which prevents a rollback to 0.3.0 or older.
-# Before you restore, recover or start over, delete the Deployment `repl-ephemeral`: its pods would answer for the old cluster.
-#
-# The autoscaler reads CPU usage from Metrics Server, and the number of streams from Prometheus Adapter
-# (https://github.com/kubernetes-sigs/prometheus-adapter). If either is missing, it adds pods by the other metric, and never
-# removes one. The adapter's maintainers plan to deprecate it in favour of KEDA, whose Prometheus scaler can read the same metric.
-#
-# Let Prometheus scrape the port `metrics` with the labels `namespace` and `pod`, as a PodMonitor does. Give the PodMonitor
-# `jobLabel: app`, because the alert ReplNodeDown needs job="repl". Add this to the adapter's `rules` (`rules.custom` in its Helm chart):
-#
-#   - seriesQuery: 'repl_http_streams{namespace!="",pod!=""}'
-#     resources: {overrides: {namespace: {resource: namespace}, pod: {resource: pod}}}
-#     metricsQuery: 'max by (<<.GroupBy>>) (<<.Series>>{<<.LabelMatchers>>})'
-#
+# docs/kubernetes.md has the instructions. Edit a copy, since `make golden` renders this file from deploy/helm/repl.
+---
+# Evictions also stop only one pod at a time, so that the others have room for its streams.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: repl-ephemeral
+  labels: {app: repl}
+spec:
+  maxUnavailable: 1
+  # A pod that isn't ready gets no new streams, and must not block the drain of its machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app: repl, ephemeral: "true"}
+---
 # Give these pods the image and the settings of the voters. They store all messages too, but keep nothing when they go.
 apiVersion: apps/v1
 kind: Deployment
@@ -34,8 +32,16 @@ spec:
       # Without this, the emptyDir volume keeps Cluster Autoscaler from removing the pod's machine.
       annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict: "true"}
     spec:
+      # Prevents Kubernetes from setting REPL_PORT and similar variables for its services.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      # The sum of preStop, --drain-window-max (25 s) and the rest of the shutdown.
       terminationGracePeriodSeconds: 75
       # The voters count too, so that a failed machine takes as few streams with it as possible.
       topologySpreadConstraints:
@@ -44,37 +50,14 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: repl}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: repl
           image: repl:0.9.0
-          env:
-            - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - {name: REPL_EPHEMERAL, value: "true"}
-            - {name: REPL_JOIN, value: repl-peers}
-            # With IPv6, put $(POD_IP) in brackets.
-            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
-            - {name: REPL_ADVERTISE, value: "http://$(POD_IP):7375"}
-            - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
-            - {name: REPL_TOKEN_SECRET_FILE, value: /etc/repl/token-secret}
-            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
-            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
-            - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
-            # This is the default. If you change it, set the memory limit to 1 GiB plus 300 KiB for each connection (docs/security.md).
-            # - {name: REPL_MAX_CONNECTIONS, value: "10000"}
-            # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
-            # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
-            # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}
           ports:
             - {name: clients, containerPort: 7375}
             - {name: peers, containerPort: 7376}
             - {name: metrics, containerPort: 7377}
+          # A node that waits for others, or converts its data, is alive, but not ready.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
@@ -85,17 +68,41 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
+            # Lets load balancers stop sending requests first.
             preStop: {sleep: {seconds: 5}}
+          # Makes `kubectl describe` show why a node has exited.
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          resources:
-            requests: {cpu: "1", memory: 512Mi, ephemeral-storage: 10Gi}
-            limits: {memory: 4Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/repl}
             - {name: secrets, mountPath: /etc/repl, readOnly: true}
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: REPL_EPHEMERAL, value: "true"}
+            - {name: REPL_JOIN, value: repl-peers}
+            # With IPv6, put $(POD_IP) in brackets.
+            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
+            - {name: REPL_ADVERTISE, value: "http://$(POD_IP):7375"}
+            - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
+            # Every pod can reach it, unless a NetworkPolicy says otherwise.
+            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
+            # Keep this at about 40 % of a voter's volume, and check that the messages fit the memory limit: docs/sizing.md.
+            - {name: REPL_MAX_TOTAL_BYTES, value: "4GB"}
+            - {name: REPL_TOKEN_SECRET_FILE, value: "/etc/repl/token-secret"}
+            # Whoever connects from one of these networks can claim any address in X-Forwarded-For, so narrow them to the pods
+            # of your ingress. Remove this if clients come through a Service of type LoadBalancer or NodePort.
+            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
+          resources:
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: "1"
+              ephemeral-storage: 10Gi
+              memory: 512Mi
       volumes:
         - name: secrets
           secret: {secretName: repl, defaultMode: 0440}
@@ -129,16 +136,3 @@ spec:
     # The users of a pod that stops all reconnect, so the pods go one by one.
     scaleDown:
       policies: [{type: Pods, value: 1, periodSeconds: 60}]
----
-# Evictions also stop only one pod at a time, so that the others have room for its streams.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: repl-ephemeral
-  labels: {app: repl}
-spec:
-  maxUnavailable: 1
-  # A pod that isn't ready gets no new streams, and must not block the drain of its machine.
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels: {app: repl, ephemeral: "true"}

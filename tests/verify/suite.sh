@@ -12,6 +12,7 @@ NODE_24_PREFIX=$TARGET/node
 PIP=$TARGET/venv/pip/bin/pip
 GECKODRIVER_PREFIX=$TARGET/geckodriver
 DOCKER_PREFIX=$TARGET/docker
+HELM_PREFIX=$TARGET/helm
 export WEBKIT_ROOT=$TARGET/webkit
 H2SPEC=$TARGET/h2spec/h2spec
 SHELLCHECK_ROOT=$TARGET/shellcheck
@@ -95,6 +96,12 @@ has_webkit() { [ -e "$WEBKIT_ROOT/unpacked" ] && command -v xvfb-run xauth >/dev
 
 # Only those that `setup` has installed: the clients must speak the API version of Debian's Podman.
 has_docker_clients() { [ -x "$DOCKER_PREFIX/bin/docker" ] && [ -x "$DOCKER_PREFIX/bin/docker-compose" ]; }
+
+# Also puts the one that `setup` has installed on the PATH.
+has_helm() {
+  [ ! -d "$HELM_PREFIX/bin" ] || export PATH=$HELM_PREFIX/bin:$PATH
+  command -v helm >/dev/null
+}
 
 # Also sets SHELLCHECK to the one that `setup` has unpacked, or else to that on the PATH.
 has_shellcheck() { SHELLCHECK=$(PATH=$SHELLCHECK_ROOT/usr/bin:$PATH command -v shellcheck) && "$SHELLCHECK" --version &>/dev/null; }

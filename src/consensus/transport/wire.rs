@@ -255,7 +255,8 @@ pub enum Expelled {
     /// An operator has removed the node, or another node has replaced it. Its id is never reused.
     #[error(
         "this node was removed from its cluster. All writes it acknowledged are on the remaining nodes; to add it \
-         again, start it with an empty data directory, so that it joins under a new id"
+         again, start it with an empty data directory, so that it joins under a new id. In Kubernetes, delete the \
+         pod's PersistentVolumeClaim and the pod"
     )]
     Removed,
     /// Duplicate node id: another process runs under it.

@@ -214,8 +214,7 @@ async fn the_one_node_compose_file_lets_a_backend_publish_and_a_browser_subscrib
 
 #[test]
 fn the_pods_of_the_stateful_set_find_each_other() {
-    let path = "deploy/kubernetes/repl.yaml";
-    let documents = yaml(path);
+    let documents = yaml("deploy/kubernetes/repl.yaml");
     let kind = |kind: &str| documents.iter().filter(|document| document["kind"] == kind).collect::<Vec<_>>();
     assert!(kind("Deployment").is_empty(), "an ephemeral node would upgrade the data format, and prevent a rollback");
     let [set] = kind("StatefulSet").try_into().expect("exactly one");
@@ -226,7 +225,8 @@ fn the_pods_of_the_stateful_set_find_each_other() {
 
     let own = |pod: &str| -> Vec<(String, String)> {
         let given = list(container, "/env").iter().filter(|variable| variable.get("value").is_some());
-        let value = |variable: &Value| text(variable, "/value").replace("$(POD_NAME)", pod);
+        let value =
+            |variable: &Value| text(variable, "/value").replace("$(POD_NAME)", pod).replace("$(POD_NAMESPACE)", "shop");
         given.map(|variable| (text(variable, "/name").to_owned(), value(variable))).collect()
     };
     let replicas = set["spec"]["replicas"].as_u64().expect("a number");
@@ -237,7 +237,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
         assert_eq!(variables["REPL_BOOTSTRAP_EXPECT"], replicas.to_string());
         assert_eq!(variables["REPL_JOIN"], service);
         assert_eq!(variables["REPL_ADVERTISE_PEER"], format!("{pod}.{service}"));
-        assert_eq!(variables["REPL_ADVERTISE"], format!("http://{pod}.{service}:{}", ports()[0]));
+        assert_eq!(variables["REPL_ADVERTISE"], format!("http://{pod}.{service}.shop.svc:{}", ports()[0]));
     }
 
     let named: BTreeMap<&str, u64> = list(container, "/ports")
@@ -290,24 +290,31 @@ fn the_pods_of_the_stateful_set_find_each_other() {
     assert_eq!(text(set, "/spec/volumeClaimTemplates/0/metadata/name"), "data");
     assert_eq!(text(pod, "/volumes/0/name"), "secrets");
     let retention = &set["spec"]["persistentVolumeClaimRetentionPolicy"];
-    assert_eq!([text(retention, "/whenScaled"), text(retention, "/whenDeleted")], ["Delete", "Retain"]);
-    let ([guard], [binding]) = (
-        kind("ValidatingAdmissionPolicy").try_into().expect("one"),
-        kind("ValidatingAdmissionPolicyBinding").try_into().expect("one"),
-    );
-    assert_eq!(text(guard, "/spec/matchConstraints/resourceRules/0/resourceNames/0"), text(set, "/metadata/name"));
-    assert!(text(guard, "/spec/validations/0/expression").ends_with(&format!(">= {replicas}")));
-    assert_eq!(text(binding, "/spec/policyName"), text(guard, "/metadata/name"));
+    assert_eq!([text(retention, "/whenScaled"), text(retention, "/whenDeleted")], ["Retain", "Retain"]);
     let secret = text(pod, "/volumes/0/secret/secretName");
-    let manifest = read(path);
-    assert!(
-        manifest.contains(&format!("kubectl create secret generic {secret} ")),
-        "the file says how to create {secret}"
-    );
+    let guide = read("docs/kubernetes.md");
+    assert!(guide.contains(&format!("kubectl create secret generic {secret} ")), "the guide creates {secret}");
     for file in variables.iter().filter_map(|(name, value)| name.ends_with("_FILE").then_some(value)) {
         let key = file.strip_prefix(mounted["secrets"]).expect("it is mounted there").trim_start_matches('/');
-        assert!(manifest.contains(&format!("--from-literal={key}=")), "the file says how to create {key}");
+        assert!(guide.contains(&format!("--from-literal={key}=")), "the guide creates {key}");
     }
+}
+
+#[test]
+fn the_manifests_have_no_cluster_wide_object() {
+    let namespaced = ["Service", "PodDisruptionBudget", "StatefulSet", "Deployment", "HorizontalPodAutoscaler"];
+    for document in ["repl", "autoscaling"].iter().flat_map(|name| yaml(&format!("deploy/kubernetes/{name}.yaml"))) {
+        assert!(namespaced.contains(&text(&document, "/kind")), "{document}");
+    }
+}
+
+#[test]
+fn the_chart_and_the_manifests_have_the_version_of_the_package() {
+    let version = env!("CARGO_PKG_VERSION");
+    let [chart] = yaml("deploy/helm/repl/Chart.yaml").try_into().expect("one document");
+    assert_eq!([text(&chart, "/version"), text(&chart, "/appVersion")], [version; 2]);
+    let [set] = objects("repl.yaml", ["StatefulSet"]);
+    assert_eq!(text(&set, "/spec/template/spec/containers/0/image"), format!("repl:{version}"));
 }
 
 #[test]

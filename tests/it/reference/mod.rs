@@ -48,6 +48,12 @@ fn the_settings_page_is_up_to_date() {
     golden::check_at("docs/reference/settings.md", &text);
 }
 
+#[test]
+fn the_helm_charts_list_of_settings_is_up_to_date() {
+    let names: Vec<String> = SETTINGS.iter().map(Setting::name).collect();
+    golden::check_at("deploy/helm/repl/settings.txt", &(names.join("\n") + "\n"));
+}
+
 /// The range of a setting, if it has one.
 fn bounds(setting: &Setting) -> Option<String> {
     match (setting.min, setting.max) {
