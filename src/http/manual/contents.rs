@@ -99,6 +99,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("configuration", "Configuration", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
             page!("containers", "Containers", "docs/containers.md"),
+            page!("kubernetes", "Kubernetes", "docs/kubernetes.md"),
             page!("cluster", "Add and remove nodes", "docs/cluster.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
             page!("sizing", "Size and scale", "docs/sizing.md"),
