@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help start run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released test-kubernetes repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 # Lists the targets that have a `##` comment, under the `##@` headings.
 help:
@@ -50,6 +50,8 @@ GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: con
 golden: linters ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)
 	tests/verify/npm-run clients/ts docs
+	tests/verify/setup helm
+	deploy/helm/render
 
 ##@ The full test suite (see tests/README.md)
 
@@ -64,6 +66,10 @@ verify-core: ## Run what CI runs after `make check` and `make test`: the other t
 
 test-released: ## Run the tests of the last release, unedited, against today's binary and clients
 	@CORE_ONLY=1 tests/verify/all setup client build old-build $(RELEASED_TESTS)
+
+test-kubernetes: setup client old-build ## Follow docs/kubernetes.md in a real Kubernetes, in namespaces of its own (needs root; 20 minutes)
+	tests/kubernetes/setup
+	FROM=$(FROM) tests/kubernetes/run $(ARGS)
 
 # Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-chaos or test-balance, which need idle cores.
 TIMES ?= 3

@@ -41,3 +41,18 @@ jobs:
       - run: make chaos SEED="$GITHUB_RUN_NUMBER"
       - run: make client-chaos SEED="$GITHUB_RUN_NUMBER"
         if: ${{ !cancelled() }}
+
+  kubernetes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      # For network, mount and PID namespaces.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/toolchain
+      - run: make test-kubernetes
