@@ -1,20 +1,19 @@
-// The scripts of deploy/publish, with a real registry, buildah, skopeo and gh. There are stand-ins for GitHub's API, for the base image,
+// The scripts of deploy/publish, with a real registry, buildah, skopeo, helm and gh. There are stand-ins for GitHub's API, for the base image,
 // and for the other architecture's binary, which is a text file that never runs. Only the first test has the real binary.
 import assert from 'node:assert/strict'
 import {spawnSync} from 'node:child_process'
-import {machine} from 'node:os'
 import test, {after} from 'node:test'
 
 import {until} from '../browser/support/until.js'
 import {FOREIGN, IMAGE_ARCHIVE, VERSION, newProject, pushBaseImage, registry, setUp, sh} from './publish/project.js'
 
-const missing = ['buildah', 'skopeo', 'docker-registry', 'gh', 'openssl', 'python3'].filter((tool) => spawnSync('sh', ['-c', `command -v ${tool}`]).status !== 0)
+const missing = ['buildah', 'skopeo', 'docker-registry', 'gh', 'helm', 'openssl', 'python3'].filter((tool) => spawnSync('sh', ['-c', `command -v ${tool}`]).status !== 0)
 const skip = missing.length > 0 && `needs ${missing.join(', ')}`
 if (!skip) after(await setUp())
 
 test('the published image has both architectures, and a node runs from it', {skip}, async (t) => {
   const project = await newProject(t)
-  const packages = await project.build(VERSION, {edit: `cp "${IMAGE_ARCHIVE}" repl-${VERSION}-linux-${machine()}-image.tar.gz`})
+  const packages = await project.build(VERSION, {edit: `cp "${IMAGE_ARCHIVE}" "$RELEASE/repl-${VERSION}-chart.tgz" .`})
   await project.publish(VERSION)
   await project.assertPublished(VERSION, packages)
 
@@ -75,6 +74,9 @@ test('each run continues where the last one failed, and nothing is public before
   assert.equal(await project.digestOf('1.0.0'), undefined)
   assert.equal(github.releases[0].draft, true)
 
+  await project.failInRegistry('1.0.0', {pattern: /^PUT .*charts\/repl\/manifests\//, status: 403, code: 'DENIED'}, /denied/)
+  assert.equal(github.releases[0].draft, true)
+
   github.failOnce(/^PATCH /, 'before')
   await assert.rejects(project.publish('1.0.0'), /HTTP 502/)
   const digest = await project.digestOf('1.0.0')
@@ -119,6 +121,23 @@ test('a version is never replaced with another build', {skip}, async (t) => {
   assert.equal(await project.digestOf('1.0.0'), digest)
 })
 
+test('a chart is never replaced with another one', {skip}, async (t) => {
+  const project = await newProject(t)
+  const {github} = project
+  await project.build('1.0.0')
+  await project.publish('1.0.0')
+  github.runs[0].expired = true
+  github.releases = []
+  await project.build('1.0.0', {edit: 'gzip </dev/null >>repl-1.0.0-chart.tgz'})
+
+  await assert.rejects(project.publish('1.0.0'), /already has \S+\/charts\/repl:1\.0\.0 with different content/)
+  assert.deepEqual(registry.writes, [])
+
+  await project.failInRegistry('1.0.0', {pattern: /^GET .*charts\/repl\/manifests\//, status: 500, code: 'UNKNOWN'}, /cannot tell whether/)
+  assert.deepEqual(registry.writes, [])
+  assert.equal(github.releases[0].draft, true)
+})
+
 test('latest is the highest version that is not a pre-release', {skip}, async (t) => {
   const project = await newProject(t)
   project.github.addRelease({tag_name: 'v3.0.0', draft: true})
@@ -142,6 +161,7 @@ test('nothing is published without the intact packages of exactly that tag', {sk
     ['another version', {edit: 'for file in *; do mv "$file" "${file/1.0.0/0.9.0}"; done'}, /lack repl-1\.0\.0-/],
     ['a missing architecture', {edit: 'rm ./*aarch64*'}, /lack repl-1\.0\.0-linux-aarch64/],
     ['no source of glibc', {edit: 'rm ./*glibc*'}, /lack repl-1\.0\.0-glibc-source\.tar/],
+    ['no chart', {edit: 'rm ./*chart*'}, /lack repl-1\.0\.0-chart\.tgz/],
     ['a name that GitHub changes', {edit: 'echo >repl~1'}, /would rename repl~1/],
     ['a damaged file', {damage: 'echo >>repl_1.0.0-1_amd64.deb'}, /don't match their checksums/],
     ['a file without a checksum', {damage: 'echo >extra'}, /extra has no checksum/],

@@ -13,6 +13,7 @@ const {NO_DPKG, NO_GROFF, NO_PYTHON} = process.env
 const {version} = JSON.parse(read(ROOT, 'package.json'))
 const ARCHIVE = `repl-${version}-linux-${machine()}.tar.gz`
 const IMAGE = `repl-${version}-linux-${machine()}-image.tar.gz`
+const CHART = `repl-${version}-chart.tgz`
 const CLIENT = `repl-broker-client-${version}.tgz`
 const WHEEL = `repl_broker-${version}-py3-none-any.whl`
 
@@ -21,7 +22,7 @@ const prefix = join(unpack(ARCHIVE), ARCHIVE.replace('.tar.gz', ''))
 
 test('every file has its checksum', () => {
   const files = readdirSync(release).filter((file) => file !== 'SHA256SUMS')
-  assert.deepEqual(files.filter((file) => !/\.deb$|^repl.broker.cli-/.test(file)).sort(), [IMAGE, ARCHIVE, CLIENT, ...(NO_PYTHON ? [] : [WHEEL])])
+  assert.deepEqual(files.filter((file) => !/\.deb$|^repl.broker.cli-/.test(file)).sort(), [CHART, IMAGE, ARCHIVE, CLIENT, ...(NO_PYTHON ? [] : [WHEEL])])
   assert.deepEqual(sh(release, 'sha256sum --check SHA256SUMS').match(/^[^:\n]+/gm).sort(), files.sort())
 })
 

@@ -111,6 +111,7 @@ export async function newProject(t) {
       assert.deepEqual(releases[0].assets.map((asset) => asset.name).sort(), readdirSync(packages).sort())
       for (const asset of releases[0].assets) assert.ok(asset.content.equals(readFileSync(join(packages, asset.name))), asset.name)
       assert.ok(await this.digestOf(version))
+      assert.match(await sh(`helm show chart oci://${registry.address}/${name}/charts/repl --version ${version}`), /^name: repl$/m)
     },
   }
 }
@@ -118,6 +119,7 @@ export async function newProject(t) {
 /** Writes stand-ins for the files of a release to a folder, and zips it. The image archives have the real Dockerfile. */
 async function makePackages(version, {binary = 'stand-in', edit = '', damage = ''}) {
   const packages = newFolder()
+  const chart = newFolder()
   await sh(`for pair in x86_64:amd64 aarch64:arm64; do
       machine=\${pair%:*} architecture=\${pair#*:}
       # Only the other architecture differs between builds, so that a check of one architecture would miss it.
@@ -126,6 +128,9 @@ async function makePackages(version, {binary = 'stand-in', edit = '', damage = '
       echo $machine >repl-${version}-linux-$machine.tar.gz
       echo $architecture >repl_${version}-1_$architecture.deb
     done
+    cp -r "${ROOT}deploy/helm/repl" ${chart}
+    sed -i -E 's/^(version|appVersion): .*/\\1: ${version}/' ${chart}/repl/Chart.yaml
+    tar --create --gzip --mtime @0 --sort name --file repl-${version}-chart.tgz --directory ${chart} repl
     echo glibc >repl-${version}-glibc-source.tar
     ${edit}
     sha256sum repl* >SHA256SUMS
