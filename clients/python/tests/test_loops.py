@@ -118,3 +118,15 @@ def test_loops_in_threads_publish_to_one_topic_at_once(node, topic):
     for name, own in enumerate(acknowledgements):
         assert [stored[each.seq - 1] for each in own] == [value for value in stored if value[0] == name]
         assert [value[1] for value in stored if value[0] == name] == [*range(50)]
+
+
+@pytest.mark.parametrize("iterations", range(1, 4))
+def test_a_loop_that_is_closed_during_a_publish_leaves_no_coroutine_unawaited(node, topic, iterations, recwarn):
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.create_task(AsyncClient(node.url, **PATIENT).publish(topic, 1))
+        for _ in range(iterations):
+            loop.stop()
+            loop.run_forever()
+    del loop
+    gc.collect()
+    assert not [each.message for each in recwarn if "never awaited" in str(each.message)]

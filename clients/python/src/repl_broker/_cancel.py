@@ -23,7 +23,7 @@ class Step:
 
     async def run(self, work: Callable[[], Awaitable[T]], undo: Callable[[T], Awaitable[None]] | None = None) -> T:
         """Runs `work`. If it succeeds although the caller was cancelled, `undo` releases its result."""
-        task = asyncio.create_task(self._run(work))
+        task = start_task(lambda: self._run(work))
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
@@ -55,6 +55,19 @@ class Step:
         with self._cancel_scope, self._shield_scope:
             return [await work()]
         return []
+
+
+def start_task(work: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
+    """Like `create_task`, but doesn't warn "coroutine was never awaited" if the loop is closed before the task runs."""
+
+    async def run() -> T:
+        await asyncio.sleep(0)
+        return await work()
+
+    # Python warns only about a coroutine that hasn't started, so advance this one to its `sleep`.
+    coroutine = run()
+    coroutine.send(None)
+    return asyncio.create_task(coroutine)
 
 
 async def wait_despite_cancellation(task: asyncio.Future[Any]) -> asyncio.CancelledError | None:

@@ -79,6 +79,21 @@ def remove_connections(pool: Pool, sender: int, used_streams: Container[object])
     return removed
 
 
+def retire_http2_connections(http: httpx.AsyncClient, url: str) -> None:
+    """Lets the HTTP/2 connections to `url` finish their requests, but take no new ones.
+
+    httpcore drops a connection after its own timeout, but keeps it if the request is cancelled first.
+    """
+    target = httpx.URL(url)
+    origin = httpcore.URL(scheme=target.raw_scheme, host=target.raw_host, port=target.port, target=b"/").origin
+    for _, _, pool in find_pools(http):
+        for connection in pool.connections:
+            protocol = _protocol_of(connection)
+            # httpcore itself sets this flag to drain a connection.
+            if connection.can_handle_request(origin) and hasattr(protocol, "_used_all_stream_ids"):
+                protocol._used_all_stream_ids = True
+
+
 def reset_http2_stream(response: httpx.Response) -> None:
     """Tells the server to stop sending an unfinished response, with the next frames that its connection writes.
 
@@ -97,6 +112,11 @@ def reset_http2_stream(response: httpx.Response) -> None:
 
 
 def _stream_of(connection: object) -> object:
+    return getattr(_protocol_of(connection), "_network_stream", None)
+
+
+def _protocol_of(connection: object) -> object:
+    """The HTTP/1.1 or HTTP/2 connection inside a pool's connection."""
     while inner := getattr(connection, "_connection", None):
         connection = inner
-    return getattr(connection, "_network_stream", None)
+    return connection

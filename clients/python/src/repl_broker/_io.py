@@ -19,7 +19,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar, cast
 import httpx
 
 from ._body import Body
-from ._cancel import Step, wait_despite_cancellation
+from ._cancel import Step, start_task, wait_despite_cancellation
 from ._closing import Closing
 from ._connections import shut_down
 from ._httpcore import SENDER, reset_http2_stream
@@ -67,6 +67,9 @@ class IO(Protocol):
         """Yields the body of a response. Raises the error `closed` as soon as the client is closed."""
 
     async def close(self, response: httpx.Response) -> None: ...
+
+    def avoid_old_connections(self, url: str) -> None:
+        """Keeps later requests off the HTTP/2 connections to a node, after an attempt there has run out of time."""
 
     async def sleep(self, seconds: float) -> None: ...
 
@@ -119,6 +122,9 @@ class AsyncIO:
         if not response.is_closed:
             await self.finish(response.aclose)
 
+    def avoid_old_connections(self, url: str) -> None:
+        self.pools.retire_connections(url)
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
@@ -147,7 +153,7 @@ class AsyncIO:
     async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
         cancellation = None
         while True:
-            task = asyncio.create_task(work())
+            task = start_task(work)
             cancellation = await wait_despite_cancellation(task) or cancellation
             # At shutdown, `asyncio.run` cancels all tasks, including `task`. The loop keeps running until the caller's
             # task has finished, so cancelled work can be started again.
@@ -238,6 +244,10 @@ class BlockingIO:
     async def close(self, response: httpx.Response) -> None:
         reset_http2_stream(response)
         response.close()
+
+    def avoid_old_connections(self, url: str) -> None:
+        # A thread can't be cancelled, so httpcore sees the timeout too, and drops the connection.
+        pass
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251

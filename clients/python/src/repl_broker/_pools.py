@@ -3,19 +3,22 @@
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Callable
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import httpx
 
 from ._connections import Connections, shut_down
 from ._errors import closed
 from ._fork import RUNTIME_AT_IMPORT, Runtime, renew_pools
+from ._httpcore import retire_http2_connections
 
 # Each subscription holds a connection. With a limit, enough of them would starve all publishes.
 LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
 
 # Requests to localhost bypass the proxy in `http_proxy` and similar variables, which would see their tokens.
 DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
+
+T = TypeVar("T")
 
 
 class ProcessPools:
@@ -24,7 +27,7 @@ class ProcessPools:
     def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool) -> None:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
         self._is_shared = not close_http and not callable(self._source)
-        self._http = self._source() if callable(self._source) else self._source
+        self._http = _checked(self._source() if callable(self._source) else self._source)
         # An httpx client that the application passes in may date from before a fork or gevent's monkey-patching. Assume
         # that it is as old as this package's import, so that `get` renews its pools if either has happened since.
         self._runtime = Runtime.now() if callable(self._source) else RUNTIME_AT_IMPORT
@@ -81,7 +84,7 @@ class LoopPools:
     """The httpx client of each event loop. It needs no lock, since only a loop's own thread adds its entry."""
 
     def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool) -> None:
-        self._source = http or _default_source()
+        self._source = _checked(http) or _default_source()
         self._is_shared = not close_http and not callable(self._source)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
@@ -109,6 +112,11 @@ class LoopPools:
         """Notes that the connection of this response belongs to the running loop."""
         if pool := self._pools.get(asyncio.get_running_loop()):
             pool.connections.track(response)
+
+    def retire_connections(self, url: str) -> None:
+        """Retires the running loop's HTTP/2 connections to a node. Those of the application are in other pools."""
+        if pool := self._pools.get(asyncio.get_running_loop()):
+            retire_http2_connections(pool.connections.isolate(pool.http), url)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -139,7 +147,7 @@ class LoopPools:
         for loop in self._pools.copy():
             if loop.is_closed():
                 self._pools.pop(loop, None)
-        return self._source()
+        return _checked(self._source())
 
     async def _close_with_loop(
         self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: Connections
@@ -152,6 +160,15 @@ class LoopPools:
             for resource in resources:
                 await resource.aclose()
             self._pools.pop(loop, None)
+
+
+def _checked(http: T) -> T:
+    """Rejects a client of httpx2, whose requests, timeouts and errors have other classes than those of httpx."""
+    is_httpx2 = any(kind.__module__.partition(".")[0] == "httpx2" for kind in type(http).__mro__)
+    # After `httpx2.alias_httpx()`, the two packages are the same.
+    if is_httpx2 and not isinstance(http, httpx.Client | httpx.AsyncClient):
+        raise TypeError("`http` must come from httpx, not from httpx2: both packages can be installed together")
+    return http
 
 
 def _default_source() -> Callable[[], httpx.AsyncClient]:

@@ -241,6 +241,8 @@ class Attempts:
                 failure.__cause__ = error
                 await self._handle(failure)
             case TimeoutError():
+                self._session.io.avoid_old_connections(self._url)
+
                 # Report the previous attempt's failure, which says more than a timeout. But not if its code promises
                 # that nothing was stored, because the attempt that timed out may have stored the message.
                 if self.failure.code in CODES_WITHOUT_EFFECT:

@@ -78,9 +78,12 @@ def sign_token(
     }
 
     key = _without_bom(_unquoted(key).encode() if isinstance(key, str) else key)
-    return jwt.encode(
-        _without_none(**claims), _secret(key) if algorithm == "HS256" else key, algorithm, _without_none(kid=key_id)
-    )
+    if algorithm == "HS256":
+        key = _secret(key)
+
+    # PyJWT 2.16 has added `Key`, and deprecated raw keys.
+    signing_key = jwt.Key.load(key, algorithm) if hasattr(jwt, "Key") else key
+    return jwt.encode(_without_none(**claims), signing_key, algorithm, _without_none(kid=key_id))
 
 
 def _without_none(**members: object) -> dict[str, object]:
