@@ -4,11 +4,10 @@ import {basename, join} from 'node:path'
 import test from 'node:test'
 
 import {Document, substitute} from '../browser/support/document.js'
-import {ROOT, checkClient, checkBinary, checkPythonClient, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+import {ROOT, checkBinary, checkPythonClient, newClone, newFolder, read, serve, sh} from './support.js'
 
 const GUIDE = Document.of('docs/install.md')
 const {cargo} = GUIDE.codeBlocks('Install', 'sh', 'cargo')
-const {npm} = GUIDE.codeBlocks('Install the client', 'sh', 'npm')
 const {pip} = GUIDE.codeBlocks('Install the Python package', 'sh', 'pip')
 
 const clone = newClone()
@@ -26,19 +25,18 @@ test("the manifest at the root agrees with the client's", () => {
   }
 })
 
-test('npm installs a client that receives a message', () => {
-  const project = newProject()
-  sh(project, substitute(npm, {'/path/to/repl': clone}))
-  checkClient(project)
-  assert.match(read(project, 'node_modules/@repl-broker/client/manual/README.md'), /^# repl\n/)
-})
-
 test('npm leaves the README of a checkout alone', () => {
   assert.equal(sh(clone, "npm exec --call 'node deploy/packages/git-install.js'; git status --short"), '')
 })
 
 test('pip installs a Python client that receives a message', {skip: process.env.NO_PYTHON}, () => {
   checkPythonClient(substitute(pip, {'/path/to/repl': clone}))
+})
+
+test('the Python client works with the oldest dependencies that it declares', {skip: process.env.NO_PYTHON}, () => {
+  const declared = /^dependencies = (.*)/m.exec(read(ROOT, 'clients/python/pyproject.toml'))[1]
+  const oldest = JSON.parse(declared).map((requirement) => requirement.replace(/>=([\d.]+).*/, '==$1'))
+  checkPythonClient(`PIP_CONSTRAINT= pip install ${clone}/clients/python ${oldest.join(' ')}`)
 })
 
 /** Compiling takes minutes, so only `make cargo-install` and `make newest` do it. Otherwise the prebuilt program is installed. */

@@ -141,5 +141,5 @@ with start_broker(args=["--auto-create"]) as broker:
     client.publish("news", "hello")
     print(next(client.subscribe("news", after="earliest")).value)`
   const options = {cwd: project, env, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}
-  assert.equal(execFileSync(join(project, 'venv/bin/python'), ['-c', script], options), 'hello\n')
+  assert.equal(execFileSync(join(project, 'venv/bin/python'), ['-W', 'error::DeprecationWarning', '-c', script], options), 'hello\n')
 }

@@ -54,7 +54,7 @@ export function withCopiedPackages(commands, project = SUITE) {
 /** `install` returns the commands for the packages of a registry. The lock file must have the versions that are named. */
 function replaceNpmInstalls(commands, project, install) {
   return commands.replace(/^npm install (?:--prefix \. )?((?:.*\\\n)*.*)\n/gm, (_, list) => {
-    if (list.startsWith('git+')) return install([]) + COPY_CLIENT
+    if (list.endsWith('/clients/ts/pack)"')) return install([]) + COPY_CLIENT
     const {devDependencies} = manifestOf(project)
     return install(list.split(/[\s\\]+/).map((spec) => {
       const [, name, version] = /^(.[^@]*)(?:@(.*))?$/.exec(spec)

@@ -13,7 +13,10 @@ import {Terminal} from './terminal.js'
 /** Longest time for one guide, with its installations. Generous: only a failure takes that long. */
 export const TIMEOUT_MS = 900_000
 
-const REPOSITORY = new URL('../../..', import.meta.url).href
+const REPOSITORY = new URL('../../..', import.meta.url)
+
+/** The paths with which guides install the clients. */
+const CLONE = {'file:///path/to/repl': REPOSITORY.href, '/path/to/repl/clients': fileURLToPath(new URL('clients', REPOSITORY))}
 
 const ENV = {
   ...LONG_TIMEOUT_ENV,
@@ -79,7 +82,7 @@ export class Workspace {
     const PATH = join(this.#root, 'bin') + delimiter + process.env.PATH
     const env = {...process.env, ...ENV, ...this.#postgres?.env, PATH, REPL_LISTEN: `127.0.0.1:${this.#brokerPort}`}
     const ports = {7375: this.#brokerPort, 8000: this.#pagePort, ...(this.#postgres && {5432: this.#postgres.port})}
-    const here = withLockedPackages(substitute(commands, {...ports, ...this.#names, 'file:///path/to/repl': REPOSITORY}))
+    const here = withLockedPackages(substitute(commands, {...ports, ...this.#names, ...CLONE}))
     const terminal = new Terminal(here, {cwd: join(this.#root, 'work'), env})
     this.#terminals.push(terminal)
     return terminal
