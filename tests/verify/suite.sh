@@ -9,6 +9,7 @@ PYTHON_MIN=3.11
 DOTNET_PREFIX=$TARGET/dotnet
 PYTHON_313_PREFIX=$TARGET/python
 NODE_24_PREFIX=$TARGET/node
+NODE_26_PREFIX=$TARGET/node-26
 PIP=$TARGET/venv/pip/bin/pip
 GECKODRIVER_PREFIX=$TARGET/geckodriver
 DOCKER_PREFIX=$TARGET/docker
@@ -84,6 +85,11 @@ has_python_313() {
 has_node_24() {
   NODE_24_BIN=$(dirname "$(PATH=$NODE_24_PREFIX/bin:$PATH command -v node)") && export NODE_24_BIN &&
     PATH=$NODE_24_BIN NODE_MIN=24 has_node
+}
+
+# Also sets NODE_26 to the one that `setup` has installed, or else to that on the PATH.
+has_node_26() {
+  NODE_26=$(PATH=$NODE_26_PREFIX/bin:$PATH command -v node) && export NODE_26 && PATH=${NODE_26%/*} NODE_MIN=26 has_node
 }
 
 # Also sets FIREFOX, and sets GECKODRIVER to the one that `setup` has installed, or else to that on the PATH.

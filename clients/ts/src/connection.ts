@@ -4,7 +4,7 @@ import {ReplError, UnavailableError} from './error.js'
 import {send, authorization, foreign, responseError, unavailable} from './http.js'
 import {DATE_ERROR_MS, KEEP_ALIVES_MISSED_MAX, PROMPT_MS_MAX} from './limits.js'
 import {createParser, type StreamEvent} from './parser.js'
-import {withRoomForStream} from './runtime.js'
+import {avoidOldConnections, withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
 import type {TimeSample} from './start.js'
 import {fetchWithXhr} from './xhr.js'
@@ -164,6 +164,7 @@ export function connect(
 
   /** Finds out why the stream is silent. */
   const diagnoseSilence = async (): Promise<UnavailableError> => {
+    avoidOldConnections(url)
     abort = new AbortController()
     if (hasReceived) return unavailable('stalled', url, 'the stream fell silent')
 

@@ -4,6 +4,7 @@ import {createNeeds, type Needs} from './needs.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import type {UselessRenewal} from './renewal.js'
+import {withLiveConnections} from './runtime.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 import {createWakeups, type Wakeups} from './wakeup.js'
@@ -67,7 +68,7 @@ export function createContext({
   return {
     clock,
     // Wrapped, since browsers' `fetch` throws when called as a method of another object.
-    fetch: fetch ?? ((input, init) => globalThis.fetch(input, init)),
+    fetch: withLiveConnections(fetch ?? ((input, init) => globalThis.fetch(input, init)), !!fetch),
     nodes,
     tokens,
     needs,

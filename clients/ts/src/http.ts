@@ -8,6 +8,7 @@ import {
   WAKEUP_TIMEOUT_MS,
 } from './limits.js'
 import {isTemporary, QUOTA_CODES} from './policy.js'
+import {avoidOldConnections} from './runtime.js'
 import {abortable, onAbort, throwIfAborted} from './signal.js'
 
 /**
@@ -132,6 +133,7 @@ export async function send(
   } catch (error) {
     throwIfAborted(signal)
     if (error instanceof ReplError) throw error
+    if (abort.signal.aborted) avoidOldConnections(url)
     throw abort.signal.aborted ? unavailable('timeout', url, 'no response') : unavailable('unreachable', url, error)
   } finally {
     cancelTimeout()

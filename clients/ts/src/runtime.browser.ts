@@ -5,3 +5,10 @@ export const withRoomForStream: typeof server.withRoomForStream = (_, run) => ru
 
 /** Warnings don't suggest `streamPerSubscription` in browsers, which allow too few connections for it. */
 export const SEPARATE_STREAMS = ''
+
+/** A page has no control over the browser's connections. */
+export function avoidOldConnections(): void {}
+
+export function withLiveConnections(fetch: typeof globalThis.fetch): typeof globalThis.fetch {
+  return fetch
+}

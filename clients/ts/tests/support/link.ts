@@ -25,3 +25,29 @@ export async function startLink(nodeUrl: string, delayMs = 80): Promise<string> 
   })
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
+
+/**
+ * Starts a link that can lose its state, as a NAT gateway or a load balancer does. `forget` silently drops everything on
+ * the connections that are open, while new ones work.
+ */
+export async function startForgetfulLink(nodeUrl: string): Promise<{url: string; forget(): void}> {
+  const {protocol, port} = new URL(nodeUrl)
+  const sockets: Socket[] = []
+
+  const server = createServer({noDelay: true}, (near) => {
+    const far = connect({host: '127.0.0.1', port: Number(port), noDelay: true})
+    sockets.push(near, far)
+    near.on('error', () => {}).pipe(far)
+    far.on('error', () => {}).pipe(near)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+
+  return {
+    url: `${protocol}//127.0.0.1:${(server.address() as AddressInfo).port}`,
+    forget: () => sockets.forEach((socket) => socket.unpipe()),
+  }
+}

@@ -1,0 +1,54 @@
+import {spawn} from 'node:child_process'
+import {join} from 'node:path'
+import {createInterface} from 'node:readline'
+
+import {expect, onTestFinished, test} from 'vitest'
+
+import {startTlsNode, writeCertificate} from '../../../tests/browser/support/tls.js'
+import {createClient} from '../src/index.js'
+import {bundle} from './support/bundle.js'
+import {currentTest, until} from './support/cluster.js'
+import {folderWith} from './support/folder.js'
+import {startForgetfulLink} from './support/link.js'
+import {commandOf, trusting} from './support/runtimes.js'
+
+const RECOVERED = {hasTimedOut: true, failuresAfterTimeout: 0}
+
+test.for(['Node.js', 'Node.js 26', 'Deno', 'Bun'] as const)(
+  'in %s, publishes and streams try no further dead connection after a timeout',
+  async (runtime, {skip}) => {
+    const recover = await prepare(commandOf(runtime, {skip}))
+    expect(await Promise.all([recover('publish'), recover('stream')])).toMatchObject([RECOVERED, RECOVERED])
+  },
+)
+
+test("in Node.js 26, the application's `fetch`, dispatchers and own requests are left as they are", async ({skip}) => {
+  const recover = await prepare(commandOf('Node.js 26', {skip}))
+  const [wrapper, dispatcher] = await Promise.all([recover('wrapper'), recover('dispatcher')])
+  expect(wrapper).toMatchObject({...RECOVERED, ownProtocol: 'h2', hasSameDispatcher: true})
+  // Four publishes before the silence, one that times out, and four after it.
+  expect(dispatcher.ownRequests).toBeGreaterThanOrEqual(9)
+})
+
+/** Starts a node with TLS. The returned function runs a backend whose connections die, and returns its report. */
+async function prepare([program, args]: [string, string[]]) {
+  const certificate = writeCertificate(currentTest())
+  const {url} = await startTlsNode(currentTest(), certificate, '--auto-create', '--keep-alive', '1s')
+  const file = join(folderWith({'main.mjs': await bundle('tests/portable/silence-main.ts')}), 'main.mjs')
+  const env = {...trusting(certificate.cert), OTHER_URL: url}
+
+  return async (variant: string) => {
+    const link = await startForgetfulLink(url)
+    const child = spawn(program, [...args, file, link.url, variant], {env, stdio: ['pipe', 'pipe', 'inherit']})
+    onTestFinished(() => void child.kill())
+    const lines: string[] = []
+    createInterface(child.stdout).on('line', (line) => lines.push(line))
+    await until('the backend is ready', () => lines.length > 0)
+
+    link.forget()
+    if (variant === 'stream') await createClient({url}).publish('news', 'missed')
+    child.stdin.write('\n')
+    await until('the backend has recovered', () => lines.length > 1)
+    return JSON.parse(lines[1] as string)
+  }
+}
