@@ -10,6 +10,11 @@ import {request, userChanged, type Attempts} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
 
+/** The warning for `publish(topic, 'event', data)`, which is the order of Pusher's arguments. */
+const SWAPPED_ARGUMENTS = 'publish ignores unknown options. To name an event, use publish(topic, data, {type})'
+
+const OPTION_NAMES = /^(key|headers|type|end|signal|patienceMs|latest)$/
+
 /** A call of `publish`. */
 interface Publish extends Outgoing {
   readonly type: string | undefined
@@ -42,7 +47,7 @@ export function createPublish(
   context: Context,
   check: (topic: string, value: unknown) => unknown,
 ): (topic: string, value: unknown, options?: PublishOptions) => Promise<Acknowledgement> {
-  const {clock, tokens} = context
+  const {clock, tokens, states} = context
   const destinations = new Map<string, Destination>()
   const guard = createEndGuard()
 
@@ -60,6 +65,7 @@ export function createPublish(
     const {latest, key = latest ? undefined : randomKey(), headers, type, end, signal} = options
     const {patienceMs = latest ? LATEST_RETRY_TIMEOUT_MS : PUBLISH_RETRY_TIMEOUT_MS} = options
     if (latest && (key || end)) throw new TypeError('latest excludes key and end')
+    if (typeof value === 'string' && isData(options)) states.warn(SWAPPED_ARGUMENTS)
 
     const json = guard(topic, end, () => {
       throwIfAborted(signal)
@@ -104,6 +110,11 @@ export function createPublish(
     }
     return line.result
   }
+}
+
+/** Whether the third argument of `publish` looks like a message's data rather than options. */
+function isData(options: unknown): boolean {
+  return typeof options !== 'object' || Object.keys(options as object).some((name) => !OPTION_NAMES.test(name))
 }
 
 /** Lets a `latest` value replace the pending ones of the same type. */

@@ -69,6 +69,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       token = await tokens.get()
       throwIfAborted(signal)
       node = chosen
+      if (/^wss?:/i.test(node.url)) states.warn('`url` must begin with http:// or https://, not ws:// or wss://')
 
       const markHealthy = (): void => {
         wasHealthy = true
