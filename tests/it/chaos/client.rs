@@ -17,6 +17,7 @@ use hyper::client::conn::{http1, http2};
 use hyper::{Method, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::ClientConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
 use serde_json::Value;
 use tokio::net::TcpSocket;
 use tokio::time::{sleep, timeout};
@@ -212,8 +213,11 @@ impl WorkloadClient {
         let io = TokioIo::new(match &self.context.roots {
             None => Either::Left(socket),
             Some(roots) => {
-                let mut config =
-                    ClientConfig::builder().with_root_certificates(Arc::clone(roots)).with_no_client_auth();
+                let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+                    .with_safe_default_protocol_versions()
+                    .expect("the provider has the default versions")
+                    .with_root_certificates(Arc::clone(roots))
+                    .with_no_client_auth();
                 config.alpn_protocols = vec![if is_http2 { "h2" } else { "http/1.1" }.into()];
                 Either::Right(TlsConnector::from(Arc::new(config)).connect(address.ip().into(), socket).await.ok()?)
             }
