@@ -92,9 +92,11 @@ macos: client ## On Linux: check that the program compiles for macOS, and test t
 	$(SELECTED_TEST) --features fallbacks --test it -- --include-ignored $(WITH_FALLBACKS)
 	tests/macos/run
 
-newest: ## Follow the guides and docs/install.md with the newest packages and proxies, in place of the locked ones
-	tests/guides/newest-proxies $(TARGET)/newest-proxies
-	PATH="$(abspath $(TARGET))/newest-proxies/bin:$$PATH" NEWEST=1 $(MAKE) --keep-going test-guides test-browser test-packages
+# A part, without a build: make newest SUITES=tests/guides ARGS=html.test.js PROGRAM=path/to/repl.
+SUITES ?= clients/python clients/ts tests/guides tests/browser tests/packages
+
+newest: $(if $(PROGRAM),,setup build) ## Test the clients and the guides with the newest Node.js, npm, Python, packages and proxies
+	tests/newest/run "$(SUITES)" $(ARGS)
 
 cargo-install: ## Before a release: compile and install the last commit with `cargo install`, and test that program
 	COMPILE=1 $(MAKE) test-packages ARGS=git.test.js
