@@ -155,7 +155,7 @@ impl Caller {
         };
         match self {
             Self::Authenticated(known) if !allows(&known.principal) && !known.principal.rights.may_see(topic) => {
-                Err(Problem::topic_not_found())
+                Err(Problem::topic_not_permitted())
             }
             _ => self.require(allows, "This isn't allowed for this topic"),
         }

@@ -156,6 +156,15 @@ impl Problem {
         )
     }
 
+    /// The response to a token that has no permission for a topic. It must not depend on whether the topic exists.
+    pub(super) fn topic_not_permitted() -> Self {
+        Self::of(
+            ErrorCode::TopicNotFound,
+            "Your token grants no access to this topic, which may or may not exist. Get a token with a permission for it. \
+             `repl token verify` shows what a token allows.",
+        )
+    }
+
     pub(super) fn topic_ended_and_expired() -> Self {
         Self::of(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
             .with("ended", true)

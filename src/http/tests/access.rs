@@ -122,6 +122,7 @@ async fn without_permission_the_response_is_the_same_whether_a_topic_exists_or_n
             assert_eq!((existing.status, existing.text()), (missing.status, missing.text()));
             assert_eq!(existing.headers, missing.headers);
             assert_eq!(existing.code(), "topic-not-found");
+            assert!(existing.text().contains("Get a token with a permission"), "{}", existing.text());
         }
     }
 }
