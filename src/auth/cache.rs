@@ -5,8 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
 
-/// The maximum number of cached tokens. Each takes a few hundred bytes.
+/// The maximum number of cached tokens. Most take a few hundred bytes.
 const TOKENS_MAX: usize = 10_000;
+
+/// The maximum total size of the entries that state their size. It holds 2,000 tokens with 400 patterns each.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The hash of a token, so that the cache contains no tokens that could be stolen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,12 +28,14 @@ pub(crate) struct Cache<T>(Mutex<Entries<T>>);
 #[derive(Debug)]
 struct Entries<T> {
     verified: HashMap<Fingerprint, Arc<T>>,
-    order: VecDeque<Fingerprint>,
+    /// Each token with its size in bytes, oldest first.
+    order: VecDeque<(Fingerprint, usize)>,
+    total_bytes: usize,
 }
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self(Mutex::new(Entries { verified: HashMap::new(), order: VecDeque::new() }))
+        Self(Mutex::new(Entries { verified: HashMap::new(), order: VecDeque::new(), total_bytes: 0 }))
     }
 }
 
@@ -40,14 +45,21 @@ impl<T> Cache<T> {
     }
 
     pub(crate) fn insert(&self, token: Fingerprint, verified: &Arc<T>) {
+        self.insert_with_size(token, verified, 0);
+    }
+
+    /// Inserts an entry that counts towards [`BYTES_MAX`]. The size must be the same whenever this token is inserted.
+    pub(super) fn insert_with_size(&self, token: Fingerprint, verified: &Arc<T>, size_bytes: usize) {
         self.with(|entries| {
             if entries.verified.insert(token, Arc::clone(verified)).is_none() {
-                entries.order.push_back(token);
+                entries.order.push_back((token, size_bytes));
+                entries.total_bytes += size_bytes;
             }
-            if entries.order.len() > TOKENS_MAX
-                && let Some(oldest) = entries.order.pop_front()
+            while (entries.order.len() > TOKENS_MAX || entries.total_bytes > BYTES_MAX)
+                && let Some((oldest, oldest_bytes)) = entries.order.pop_front()
             {
                 entries.verified.remove(&oldest);
+                entries.total_bytes -= oldest_bytes;
             }
         });
     }
@@ -75,5 +87,16 @@ mod tests {
         assert!(cache.get(token(0)).is_none());
         assert!(cache.get(token(1)).is_some() && cache.get(token(TOKENS_MAX)).is_some());
         assert_eq!(cache.with(|entries| (entries.verified.len(), entries.order.len())), (TOKENS_MAX, TOKENS_MAX));
+    }
+
+    #[test]
+    fn a_large_token_evicts_as_many_old_ones_as_it_needs() {
+        let cache = Cache::default();
+        let tokens = [("a", 1), ("b", 1), ("c", BYTES_MAX / 2), ("c", BYTES_MAX / 2), ("d", BYTES_MAX / 2)];
+        for (token, size_bytes) in tokens {
+            cache.insert_with_size(Fingerprint::of(token), &Arc::new(()), size_bytes);
+        }
+        let is_cached = |token| cache.get(Fingerprint::of(token)).is_some();
+        assert_eq!(["a", "b", "c", "d"].map(is_cached), [false, false, true, true]);
     }
 }

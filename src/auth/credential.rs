@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Principal;
+use super::{Principal, Rights};
 use crate::domain::{KeyScope, Pattern, TokenKey, TopicName};
 
 /// A [`Principal`] with further attributes. They can't be added to that type, because its fields are a released API.
@@ -60,6 +60,16 @@ impl Credential {
         rights.subscribe.extend(subscribe);
         rights.publish.extend(publish);
         self.has_template_rights = true;
+    }
+
+    /// An estimate of the memory that the holder's patterns take, which is most of a large credential.
+    pub(super) fn patterns_bytes(&self) -> usize {
+        // A pointer and a length, two reference counts, and the allocator's padding.
+        const OVERHEAD_BYTES: usize = 48;
+
+        let Rights { publish, subscribe, manage, presence, admin: _ } = &self.principal.rights;
+        let patterns = [publish, subscribe, manage, presence].into_iter().flatten();
+        patterns.map(|pattern| OVERHEAD_BYTES + pattern.as_str().len()).sum()
     }
 
     /// The topics that the holder may list and inspect.

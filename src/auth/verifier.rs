@@ -287,7 +287,7 @@ impl TokenVerifier {
 
         let (credential, _) = self.verify_uncached(&cached_keys, token, now)?;
         let credential = Arc::new(credential);
-        cached_keys.verified.insert(fingerprint, &credential);
+        cached_keys.verified.insert_with_size(fingerprint, &credential, credential.patterns_bytes());
         Ok(credential)
     }
 
