@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use super::raw_claims::{Audience, BadClaim, List, Name, NumericDate, RawClaims};
-use super::{Credential, Principal, Rights, TokenPolicy, UnsignedToken};
+use super::{Credential, Principal, Rights, TokenRules, UnsignedToken};
 use crate::domain::{JsonText, MemberData, Pattern, PatternError, Timestamp, TokenIdentity};
 
 /// The placeholder for the token's subject in patterns.
@@ -25,7 +25,7 @@ pub enum ClaimError {
     NoExpiry,
     #[error("the token has expired")]
     Expired,
-    /// See [`TokenPolicy::life_max`].
+    /// See [`TokenPolicy::life_max`](super::TokenPolicy::life_max).
     #[error("the token's `exp` is more than {} seconds away", max.as_secs())]
     TooLong { max: Duration },
     #[error("the token is not valid yet: its `nbf` is in the future")]
@@ -133,34 +133,33 @@ impl Claims {
         self.aud.is_some()
     }
 
-    /// The token's subject, or `None` if its issuer or audience is not the one that `policy` requires.
-    pub(super) fn into_subject(self, policy: &TokenPolicy) -> Option<String> {
-        self.check_audience_and_issuer(policy).ok()?;
+    /// The token's subject, or `None` if its issuer or audience is not one that `rules` accept.
+    pub(super) fn into_subject(self, rules: &TokenRules) -> Option<String> {
+        self.check_audience_and_issuer(rules).ok()?;
         self.sub
     }
 
-    fn check_audience_and_issuer(&self, policy: &TokenPolicy) -> Result<(), ClaimError> {
-        if let Some(required) = &policy.audience
-            && !self.aud.as_ref().is_some_and(|audience| audience.includes(required))
-        {
+    fn check_audience_and_issuer(&self, rules: &TokenRules) -> Result<(), ClaimError> {
+        let has_audience = |accepted: &String| self.aud.as_ref().is_some_and(|audience| audience.includes(accepted));
+        if !rules.audiences.is_empty() && !rules.audiences.iter().any(has_audience) {
             return Err(ClaimError::Audience);
         }
-        if policy.issuer.is_some() && self.iss != policy.issuer {
+        if !rules.issuers.is_empty() && !self.iss.as_ref().is_some_and(|issuer| rules.issuers.contains(issuer)) {
             return Err(ClaimError::Issuer);
         }
         Ok(())
     }
 
     /// Checks the claims, and returns what they allow.
-    pub(super) fn accept(self, policy: &TokenPolicy, now: Timestamp) -> Result<Credential, ClaimError> {
-        let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
-        self.check_audience_and_issuer(policy)?;
+    pub(super) fn accept(self, rules: &TokenRules, now: Timestamp) -> Result<Credential, ClaimError> {
+        let expires_at = check_times(self.exp, self.nbf, rules.life_max, now)?;
+        self.check_audience_and_issuer(rules)?;
         check_names(self.sub.as_deref(), self.jti.as_deref())?;
 
         let mut rights = self.repl.rights(self.sub.as_deref())?;
         // With `--inboxes`, each user may publish to every inbox, and read their own.
         let mut inbox_right_index = None;
-        if policy.inboxes && self.sub.is_some() {
+        if rules.inboxes && self.sub.is_some() {
             inbox_right_index = Some(rights.publish.len());
             rights.publish.extend(pattern("inbox:*", None));
             rights.subscribe.extend(pattern("inbox:{sub}", self.sub.as_deref()));
@@ -172,7 +171,7 @@ impl Claims {
             bearer: TokenIdentity {
                 subject: self.sub,
                 token: self.jti,
-                issued_at: self.iat.and_then(|NumericDate(iat)| issue_time(iat, policy.life_max, now)),
+                issued_at: self.iat.and_then(|NumericDate(iat)| issue_time(iat, rules.life_max, now)),
                 // This field is only set for clients that authenticate with a ticket instead of a token.
                 ticket: None,
             },

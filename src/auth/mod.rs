@@ -7,7 +7,7 @@
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.
 //! - Every token expires, at most [`TokenPolicy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
-//! - A token with an invalid claim is refused as a whole.
+//! - A token with an invalid claim is refused as a whole. So is one with a [rejected claim](TokenRules::rejected_claims).
 //! - `{sub}` in a pattern is replaced by the token's subject, which must not contain a wildcard or the `:` separator.
 //! - A user's token without a `repl` claim gets its rights from the node's [`UserTemplates`]. A claim's value is never
 //!   pattern syntax, and such a user never counts as a backend.
@@ -29,6 +29,7 @@ mod session;
 mod signing;
 #[cfg(test)]
 mod tests;
+mod token_rules;
 mod user_templates;
 mod verifier;
 
@@ -42,6 +43,7 @@ pub use self::rights::{Action, Principal, Refused, Rights};
 pub(crate) use self::session::SessionError;
 pub(crate) use self::signing::UnsignedToken;
 pub use self::signing::{SigningError, SigningKey};
+pub(crate) use self::token_rules::TokenRules;
 pub(crate) use self::user_templates::{Omission, UserTemplates};
 pub(crate) use self::verifier::RefusedToken;
 pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenPolicy, TokenVerifier};

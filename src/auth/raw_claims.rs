@@ -51,16 +51,16 @@ impl RawClaims {
     }
 
     /// The claim with exactly this name, or else the value at this path of names, which dots separate. Returns `null` if
-    /// there is neither, or if the claim is nested too deeply to be parsed.
-    pub(super) fn find(&self, name: &str) -> Value {
-        let value_of = |name| self.get::<Value>(name).ok().flatten().unwrap_or_default();
+    /// there is neither, and `None` if the claim can't be parsed, for example because it is nested too deeply.
+    pub(super) fn find(&self, name: &str) -> Option<Value> {
+        let value_of = |name| self.get::<Value>(name).ok().map(Option::unwrap_or_default);
         if self.contains(name) {
             return value_of(name);
         }
 
         let mut path = name.split('.');
-        let root = path.next().map(value_of).unwrap_or_default();
-        path.fold(root, |mut parent, name| parent.get_mut(name).map(Value::take).unwrap_or_default())
+        let root = value_of(path.next()?)?;
+        Some(path.fold(root, |mut parent, name| parent.get_mut(name).map(Value::take).unwrap_or_default()))
     }
 
     pub(super) fn remove(&mut self, name: &str) {
@@ -68,12 +68,17 @@ impl RawClaims {
     }
 
     pub(super) fn bad_claim(&self, name: &str, why: &dyn ToString) -> BadClaim {
+        BadClaim { name: name.to_owned(), quoted: self.quote(name), why: why.to_string() }
+    }
+
+    /// An excerpt of a claim's value, for an error message.
+    pub(super) fn quote(&self, name: &str) -> String {
         let text = self.0.get(name).map_or("missing", |raw| raw.get());
         let mut quoted: String = text.chars().filter(|one| !one.is_control()).take(QUOTED_CHARS_MAX).collect();
         if text.chars().count() > QUOTED_CHARS_MAX {
             quoted.push('…');
         }
-        BadClaim { name: name.to_owned(), quoted, why: why.to_string() }
+        quoted
     }
 
     fn parse<T: DeserializeOwned>(&self, name: &str, json: &str) -> Result<Option<T>, BadClaim> {

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::claims::Claims;
 use super::raw_claims::{AnyDate, BadClaim, NumericDate, RawClaims, is_null_or_empty_array};
-use super::{Credential, Rights, TokenPolicy};
+use super::{Credential, Rights, TokenRules};
 use crate::domain::{Timestamp, json_error};
 
 /// The lifetime of claims whose `exp` exceeds the maximum. Such an `exp` is usually the end of the whole session, and
@@ -27,7 +27,7 @@ pub(crate) enum SessionError {
 /// issuer, because they come directly from the configured auth URL.
 pub(super) fn accept(
     json: &[u8],
-    policy: &TokenPolicy,
+    rules: &TokenRules,
     anonymous: &Rights,
     requested_at: Timestamp,
     now: Timestamp,
@@ -38,7 +38,7 @@ pub(super) fn accept(
 
     let mut raw: RawClaims = serde_json::from_slice(json).map_err(|error| SessionError::Json(json_error(&error)))?;
     let expires_at = match raw.get("exp")? {
-        Some(AnyDate(time)) if time > now.plus(policy.life_max) => now.plus(CAPPED_LIFETIME.min(policy.life_max)),
+        Some(AnyDate(time)) if time > now.plus(rules.life_max) => now.plus(CAPPED_LIFETIME.min(rules.life_max)),
         Some(AnyDate(time)) if time > now => time,
         _ => return Err(raw.bad_claim("exp", &"expected a time in the future, in seconds since 1970").into()),
     };
@@ -48,8 +48,8 @@ pub(super) fn accept(
     claims.exp = Some(NumericDate(expires_at));
     claims.iat.get_or_insert(NumericDate(requested_at));
 
-    let policy = TokenPolicy { audience: None, issuer: None, ..*policy };
-    let mut credential = claims.accept(&policy, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
+    let rules = TokenRules { life_max: rules.life_max, inboxes: rules.inboxes, ..TokenRules::default() };
+    let mut credential = claims.accept(&rules, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
     credential.is_personal = true;
 
     // A session also gets the anonymous rights. Browsers always send their cookies, so a signed-in user would otherwise
@@ -69,7 +69,7 @@ mod tests {
     /// Returns the session's subject, remaining seconds and readable topics, or the error.
     fn check(json: &str) -> String {
         let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
-        match accept(json.as_bytes(), &TokenPolicy::default(), &Rights::default(), now, now) {
+        match accept(json.as_bytes(), &TokenRules::default(), &Rights::default(), now, now) {
             Ok(None) => "nobody".to_owned(),
             Ok(Some(Credential { principal, .. })) => {
                 let left = principal.expires_at.expect("it expires").since(now).as_secs();
@@ -103,7 +103,7 @@ mod tests {
     fn a_guest_session_does_not_count_as_a_backend() {
         let json = br#"{"sub":null,"exp":1800000060}"#;
         let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
-        let guest = accept(json, &TokenPolicy::default(), &Rights::default(), now, now).unwrap().unwrap();
+        let guest = accept(json, &TokenRules::default(), &Rights::default(), now, now).unwrap().unwrap();
         assert!(!guest.is_operator_or_backend());
     }
 

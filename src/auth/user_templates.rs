@@ -106,7 +106,7 @@ impl UserTemplates {
 
 /// Fills in a template once, or once for each item if one of its claims is a list.
 fn expand_one(template: &PatternTemplate, user: &str, claims: &RawClaims) -> Vec<Result<Pattern, OmissionReason>> {
-    let value_of = |claim| if claim == "sub" { Value::from(user) } else { claims.find(claim) };
+    let value_of = |claim| if claim == "sub" { Value::from(user) } else { claims.find(claim).unwrap_or_default() };
     let values: Vec<(&str, Value)> = template.claims().map(|claim| (claim, value_of(claim))).collect();
 
     let lists: Vec<_> = values.iter().filter_map(|(claim, value)| Some((*claim, value.as_array()?))).collect();

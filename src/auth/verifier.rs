@@ -19,6 +19,7 @@ use super::hub::{Grants, HubClaims, HubPolicy, HubTokenError};
 use super::jwks_refresh::{JwksRefresh, UnknownKeyIds};
 use super::key::Key;
 use super::raw_claims::RawClaims;
+use super::token_rules::{RejectedClaim, TokenRules};
 use super::user_templates::{Expansion, Omission, OmissionReason, TooManyPatterns, UserTemplates};
 use super::{ClaimError, Credential, KeySet, Principal, Rights, SessionError, session};
 use crate::domain::{Timestamp, TokenKey, json_error};
@@ -108,24 +109,46 @@ pub(crate) enum RefusedToken {
     /// A claim is unknown to this version, or has the wrong type.
     #[error("the token's claims can't be read: {0}")]
     Claims(String),
+    /// The token is for another audience, or from another issuer.
+    #[error("{error}: `{claim}` is {quoted}")]
+    Mismatch { error: TokenError, claim: &'static str, quoted: String },
     #[error(transparent)]
     TooManyPatterns(#[from] TooManyPatterns),
+    #[error(transparent)]
+    Rejected(#[from] RejectedClaim),
 }
 
 impl RefusedToken {
     pub(crate) fn error(&self) -> &TokenError {
         match self {
-            Self::Token(error) => error,
-            Self::Claims(_) => &TokenError::Malformed,
+            Self::Token(error) | Self::Mismatch { error, .. } => error,
+            Self::Claims(_) | Self::Rejected(_) => &TokenError::Malformed,
             Self::TooManyPatterns(_) => &TokenError::TooLarge,
         }
+    }
+
+    pub(crate) fn has_valid_signature(&self) -> bool {
+        match self {
+            Self::Token(error) => matches!(error, TokenError::Claim(_)),
+            Self::Claims(_) | Self::Mismatch { .. } | Self::TooManyPatterns(_) | Self::Rejected(_) => true,
+        }
+    }
+
+    /// See [`TokenError::may_be_for_another_service`].
+    pub(crate) fn may_be_for_another_service(&self) -> bool {
+        !matches!(self, Self::Rejected(_)) && self.error().may_be_for_another_service()
+    }
+
+    /// The error in one word, for metrics.
+    pub(crate) fn reason(&self) -> &'static str {
+        if matches!(self, Self::Rejected(_)) { "rejected_claim" } else { self.error().reason() }
     }
 }
 
 /// The JWT verifier: keys, validation rules, and a cache of verified tokens.
 #[derive(Debug)]
 pub struct TokenVerifier {
-    policy: TokenPolicy,
+    rules: TokenRules,
     /// The claim that names the user.
     subject_claim: String,
     user_templates: UserTemplates,
@@ -151,8 +174,13 @@ impl TokenVerifier {
     /// Accepts tokens that are signed with these keys. Clients without a token have the rights `anonymous`.
     #[must_use]
     pub fn new(keys: KeySet, policy: TokenPolicy, anonymous: Rights) -> Self {
+        Self::with_rules(keys, policy.into(), anonymous)
+    }
+
+    /// Like [`Self::new`], with all the rules that a node can have.
+    pub(crate) fn with_rules(keys: KeySet, rules: TokenRules, anonymous: Rights) -> Self {
         Self {
-            policy,
+            rules,
             subject_claim: "sub".to_owned(),
             user_templates: UserTemplates::default(),
             anonymous: Arc::new(Arc::new(Principal::anonymous(anonymous)).into()),
@@ -171,6 +199,10 @@ impl TokenVerifier {
     /// Derives the rights of users whose tokens have no `repl` claim from these templates.
     pub(crate) fn with_user_templates(self, user_templates: UserTemplates) -> Self {
         Self { user_templates, ..self }
+    }
+
+    pub(crate) fn rules(&self) -> &TokenRules {
+        &self.rules
     }
 
     pub(crate) fn user_templates(&self) -> &UserTemplates {
@@ -257,7 +289,7 @@ impl TokenVerifier {
     /// The maximum time until a token's `exp`.
     #[must_use]
     pub fn life_max(&self) -> Duration {
-        self.policy.life_max
+        self.rules.life_max
     }
 
     /// How many tokens were accepted that name an audience, although the policy requires none. They may be meant for another
@@ -304,14 +336,18 @@ impl TokenVerifier {
         now: Timestamp,
     ) -> Result<(Credential, Vec<Omission>), RefusedToken> {
         let (raw, key) = self.verify_signature::<RawClaims>(cached_keys, &header(token)?, token, now)?;
-        let claims = Claims::read(&raw, &self.subject_claim).map_err(|bad| RefusedToken::Claims(bad.to_string()))?;
-        let has_unchecked_audience = self.policy.audience.is_none() && claims.has_audience();
-        let mut credential = claims.accept(&self.policy, now).map_err(|error| match error.claim() {
-            "sub" if self.subject_claim != "sub" => {
-                RefusedToken::Claims(raw.bad_claim(&self.subject_claim, &error).to_string())
-            }
-            _ => TokenError::Claim(error).into(),
-        })?;
+        let claims = Claims::read(&raw, &self.subject_claim).map_err(|bad| RefusedToken::Claims(bad.to_string()));
+        let has_unchecked_audience = self.rules.audiences.is_empty() && claims.as_ref().is_ok_and(Claims::has_audience);
+        let accepted =
+            claims.and_then(|claims| claims.accept(&self.rules, now).map_err(|error| self.refusal(error, &raw)));
+
+        // A rejected claim takes precedence over the errors after which a request may try other credentials.
+        if accepted.as_ref().err().is_none_or(RefusedToken::may_be_for_another_service)
+            && let Some(rejected) = self.rules.rejected_claim(&raw, &self.subject_claim)
+        {
+            return Err(rejected.into());
+        }
+        let mut credential = accepted?;
 
         let omissions = match credential.principal.bearer.subject.as_deref() {
             _ if raw.contains("repl") => self.user_templates.omit_all(&OmissionReason::OwnRights),
@@ -331,6 +367,19 @@ impl TokenVerifier {
         Ok((credential.signed_with(key), omissions))
     }
 
+    /// Adds the claim's value to an error, if that helps to correct the node's settings.
+    fn refusal(&self, error: ClaimError, raw: &RawClaims) -> RefusedToken {
+        let claim = match error.claim() {
+            "sub" if self.subject_claim != "sub" => {
+                return RefusedToken::Claims(raw.bad_claim(&self.subject_claim, &error).to_string());
+            }
+            "aud" if !raw.contains("aud") && raw.contains("client_id") => "client_id",
+            claim @ ("aud" | "iss") => claim,
+            _ => return TokenError::Claim(error).into(),
+        };
+        RefusedToken::Mismatch { error: error.into(), claim, quoted: raw.quote(claim) }
+    }
+
     /// The subject of a token with a valid signature, even if the token is expired or otherwise unusable. Returns
     /// `None` for another issuer or audience: an identity provider may sign for all of its tenants with the same keys,
     /// so another tenant could obtain a token with any subject.
@@ -343,7 +392,7 @@ impl TokenVerifier {
         let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;
         // Ignore the rights, since a malformed `repl` claim may be the reason why the token was refused.
         raw.remove("repl");
-        Claims::read(&raw, &self.subject_claim).ok()?.into_subject(&self.policy)
+        Claims::read(&raw, &self.subject_claim).ok()?.into_subject(&self.rules)
     }
 
     /// Accepts the claims in the application's forward-auth response. Returns `None` if nobody is signed in.
@@ -353,7 +402,7 @@ impl TokenVerifier {
         requested_at: Timestamp,
         now: Timestamp,
     ) -> Result<Option<Credential>, SessionError> {
-        session::accept(json, &self.policy, &self.anonymous().rights, requested_at, now)
+        session::accept(json, &self.rules, &self.anonymous().rights, requested_at, now)
     }
 
     /// Verifies a token that was sent to the Mercure hub at this URL.
@@ -375,7 +424,7 @@ impl TokenVerifier {
         let header = header(token)?;
         let signed = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now);
         let (claims, key) = signed.map_err(|refused| refused.error().clone())?;
-        let mut grants = claims.accept(&header, policy, self.policy.life_max, hub, now)?;
+        let mut grants = claims.accept(&header, policy, self.rules.life_max, hub, now)?;
         grants.key = key;
 
         let grants = Arc::new(grants);

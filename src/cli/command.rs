@@ -257,8 +257,11 @@ fn argument(setting: &'static Setting) -> Arg {
         Kind::Switch => {
             argument.action(ArgAction::Set).num_args(0..=1).default_missing_value("true").value_name("BOOL")
         }
-        // `-1` is accepted as a value, so that the setting reports the error instead of clap.
-        Kind::One(name) => argument.action(ArgAction::Set).allow_negative_numbers(true).value_name(name),
+        Kind::One(name) => {
+            let action = if setting.has_alternatives() { ArgAction::Append } else { ArgAction::Set };
+            // `-1` is accepted as a value, so that the setting reports the error instead of clap.
+            argument.action(action).allow_negative_numbers(true).value_name(name)
+        }
         Kind::Many(name) => argument.action(ArgAction::Append).value_name(format!("{name}…")),
     }
 }

@@ -102,7 +102,10 @@ fn show(matches: &ArgMatches, sources: &Sources) -> String {
     let document = json!({ "settings": settings.iter().map(|setting| object(setting, sources)).collect::<Vec<_>>() });
     output::choose(matches, &document, || {
         let row = |setting: &&Setting| {
-            let values = sources.shown(setting).join(",");
+            let values = sources.shown(setting);
+            // An alternative may contain commas.
+            let is_array = setting.has_alternatives() && values.len() > 1;
+            let values = if is_array { Value::from(values).to_string() } else { values.join(",") };
             [setting.name(), if values.is_empty() { "-".to_owned() } else { values }, origin(setting, sources)]
         };
         let rows = columns::rows(["SETTING", "VALUE", "ORIGIN"], settings.iter().map(row));
@@ -127,6 +130,7 @@ fn object(setting: &Setting, sources: &Sources) -> Value {
     let value: Value = match setting.kind {
         Kind::Many(_) => values.into(),
         Kind::Switch => values.pop().and_then(|text| config::switch(&text)).unwrap_or(false).into(),
+        Kind::One(_) if values.len() > 1 => values.into(),
         Kind::One(_) => values.pop().into(),
     };
     let (origin, file, line) = match sources.origin(setting) {

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
@@ -15,11 +15,12 @@ use super::exit::UsageError;
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit, report};
 use crate::auth::{
-    ClaimError, Credential, Omission, Principal, SigningKey, TOKEN_BYTES_MAX, TokenError, TokenPolicy, UnsignedToken,
+    ClaimError, Credential, Omission, Principal, RefusedToken, SigningKey, TOKEN_BYTES_MAX, TokenError, TokenPolicy,
+    UnsignedToken,
 };
 use crate::config::{self, Config, TOKEN_SECRET};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
-use crate::server;
+use crate::server::{self, LoadedVerifier};
 use crate::text::{self, Input, Placeholders, PublicText};
 
 const AFTER_HELP: &str = "\
@@ -31,12 +32,13 @@ Or create a shared secret, and give it to the nodes (--token-secret-file secret)
   openssl rand -hex 32 >secret";
 
 /// The settings for the verification of tokens.
-const VERIFICATION_SETTINGS: [&str; 9] = [
+const VERIFICATION_SETTINGS: [&str; 10] = [
     "token_key_file",
     "token_secret_file",
     "token_jwks_url",
     "token_audience",
     "token_issuer",
+    "token_reject_claim",
     "token_life_max",
     "token_subject_claim",
     "user_subscribe",
@@ -94,8 +96,16 @@ pub(super) fn command() -> Command {
                 )
                 .arg(option("id", "TEXT", "Id by which the token can be revoked (`jti` claim) [default: random]"))
                 .arg(option("key-id", "TEXT", "Id of the signing key (`kid` header)"))
-                .arg(option("audience", "TEXT", "Audience of the token (`aud` claim) [default: REPL_TOKEN_AUDIENCE]"))
-                .arg(option("issuer", "TEXT", "Issuer of the token (`iss` claim) [default: REPL_TOKEN_ISSUER]")),
+                .arg(option(
+                    "audience",
+                    "TEXT",
+                    "Audience of the token (`aud` claim) [default: the first in REPL_TOKEN_AUDIENCE]",
+                ))
+                .arg(option(
+                    "issuer",
+                    "TEXT",
+                    "Issuer of the token (`iss` claim) [default: the first in REPL_TOKEN_ISSUER]",
+                )),
         )
         .subcommand(
             Command::new("verify")
@@ -129,13 +139,14 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
 
+    let first_of = |variable| config::alternatives(&node_setting(environment, variable)?).into_iter().next();
     let token_id = text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string()));
     let token = UnsignedToken {
         key_id: text("key-id"),
         subject: text("subject"),
         token: token_id,
-        audience: text("audience").or_else(|| node_setting(environment, "REPL_TOKEN_AUDIENCE")),
-        issuer: text("issuer").or_else(|| node_setting(environment, "REPL_TOKEN_ISSUER")),
+        audience: text("audience").or_else(|| first_of("REPL_TOKEN_AUDIENCE")),
+        issuer: text("issuer").or_else(|| first_of("REPL_TOKEN_ISSUER")),
         issued_at: now,
         expires_at: now.plus(ttl),
         publish: patterns("publish"),
@@ -209,11 +220,17 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
         _ => read_token(),
     };
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let verifier = runtime.block_on(server::load_verifier(&config))?;
-    let verifier = verifier
+    let LoadedVerifier { verifier, issuer_error } = runtime
+        .block_on(server::load_verifier(&config))?
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
 
-    match token.and_then(|token| Ok(verifier.explain(token.trim(), Timestamp::now())?)) {
+    let with_cause = |refused| match (refused, issuer_error) {
+        (RefusedToken::Token(error @ (TokenError::UnknownKey | TokenError::Signature)), Some(cause)) => {
+            anyhow!("{error}, and the issuer's keys can't be fetched from {cause}")
+        }
+        (refused, _) => refused.into(),
+    };
+    match token.and_then(|token| verifier.explain(token.trim(), Timestamp::now()).map_err(with_cause)) {
         Ok((credential, omissions)) => {
             let document = document(&credential, &omissions);
             Ok(output::choose(matches, &document, || describe(&credential, &omissions)).into())

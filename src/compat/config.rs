@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::{
-    Advertised, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, Config, ConfigError, CorsOrigin, HeaderName,
-    JoinTarget, JwksUrl, LogFormat, PeerAddress, SETTINGS, Setting, Size, Sources,
+    Advertised, Alternatives, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, Config, ConfigError, CorsOrigin,
+    HeaderName, JoinTarget, JwksUrl, LogFormat, PeerAddress, SETTINGS, Setting, Size, Sources,
 };
 use crate::domain::{Pattern, Retention};
 use crate::text::Input;
@@ -52,6 +52,7 @@ impl Loaded {
         let (given, defaults) = (config.sources.clone(), Sources::default());
         let is_dropped = |setting: &&Setting| {
             given.content(setting).is_some()
+                || setting.has_alternatives() && given.values(setting).len() > 1
                 || !Settings::FIELDS.contains(&setting.field) && given.values(setting) != defaults.values(setting)
         };
         let refusal = |setting| ConfigError::Alone {
@@ -96,6 +97,16 @@ impl Released<Vec<Input>> for Vec<PathBuf> {
 
     fn complete(self) -> Vec<Input> {
         self.into_iter().map(Input::file).collect()
+    }
+}
+
+impl Released<Alternatives> for Option<String> {
+    fn of(Alternatives(texts): Alternatives) -> Self {
+        texts.into_iter().next()
+    }
+
+    fn complete(self) -> Alternatives {
+        Alternatives(Vec::from_iter(self))
     }
 }
 

@@ -43,7 +43,7 @@ pub async fn authority(settings: &Settings) -> Result<Option<Arc<TokenVerifier>>
 /// # Errors
 /// A file can't be used.
 pub async fn token_verifier(settings: &Settings) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
-    load_verifier(&settings.complete()).await
+    Ok(load_verifier(&settings.complete()).await?.map(|loaded| loaded.verifier))
 }
 
 /// As [`Server::run`]. Without a `secret`, it reads the one that the settings name, if any. The settings of the log are

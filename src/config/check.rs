@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::settings::is_loopback;
 use super::{Config, ConfigError, Kind, Origin, SETTINGS, Setting};
-use crate::domain::{Pattern, PatternTemplate};
+use crate::domain::{ClaimRule, Pattern, PatternTemplate};
 use crate::platform::SOCKET_PATH_BYTES_MAX;
 use crate::text::Lookalike;
 
@@ -78,7 +78,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     // A provider may sign the tokens of all its customers with the same keys.
     if let Some(given) = config.user_templates_field()
         && config.token_jwks_url.is_some()
-        && config.token_issuer.is_none()
+        && config.token_issuer.0.is_empty()
     {
         return requires(given, "token_issuer");
     }
@@ -145,18 +145,29 @@ impl Config {
     pub(crate) fn all_warnings(&self) -> Vec<String> {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
         let combinations = self.warnings().into_iter().map(str::to_owned);
-        let patterns = SETTINGS.iter().filter_map(|setting| self.wildcard_warning(setting));
+        let patterns = SETTINGS.iter().filter_map(|setting| self.pattern_warning(setting));
         let syntax = SETTINGS.iter().filter_map(|setting| self.syntax_warning(setting));
         let value_warnings =
             lookalikes.chain(syntax).chain(patterns).chain(self.policy_warnings()).chain(self.secret_warnings());
-        combinations.chain(self.guard_warnings()).chain(value_warnings).collect()
+        combinations.chain(self.guard_warnings()).chain(value_warnings).chain(self.claim_rule_warnings()).collect()
+    }
+
+    /// Warns of values that a claim can have, but that were more likely meant as a wildcard or as several rules.
+    fn claim_rule_warnings(&self) -> impl Iterator<Item = String> {
+        let is_suspect = |rule: &&ClaimRule| rule.value().is_some_and(|value| value.contains([' ', '*']));
+        self.token_reject_claim.iter().filter(is_suspect).map(|rule| {
+            let name = self.sources.name(Setting::of("token_reject_claim"));
+            format!(
+                "{name}: `{rule}` rejects only exactly this value: there are no wildcards, and commas separate rules"
+            )
+        })
     }
 
     fn syntax_warning(&self, setting: &Setting) -> Option<String> {
         self.sources.literal_syntax(setting).map(|mistake| format!("{} {mistake}", self.sources.name(setting)))
     }
 
-    fn wildcard_warning(&self, setting: &Setting) -> Option<String> {
+    fn pattern_warning(&self, setting: &Setting) -> Option<String> {
         let parse: fn(&str) -> Option<Pattern> = match setting.kind {
             Kind::Many("PATTERN") => |text| Pattern::parse(text).ok(),
             Kind::Many("TEMPLATE") => |text| Some(PatternTemplate::parse(text).ok()?.example()),
@@ -164,7 +175,12 @@ impl Config {
         };
 
         let mut patterns = self.sources.values(setting).into_iter().filter_map(|text| parse(&text));
-        let warning = patterns.find_map(|pattern| pattern.wildcard_warning())?;
+        let warning = patterns.find_map(|pattern| {
+            if pattern.as_str().contains(';') {
+                return Some("a `;` counts as a part of a topic's name: separate the items with commas".to_owned());
+            }
+            pattern.wildcard_warning()
+        })?;
         Some(format!("{}: {warning}", self.sources.name(setting)))
     }
 
@@ -181,7 +197,7 @@ impl Config {
         // Public keys may belong to an issuer that also signs tokens for other applications, so the audience should be
         // checked. A secret is rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
-        let accepts_any_audience = has_issuer && self.token_audience.is_none();
+        let accepts_any_audience = has_issuer && self.token_audience.0.is_empty();
         let advertises_wildcard = self
             .advertise_peer
             .as_ref()
@@ -209,6 +225,10 @@ impl Config {
             (
                 self.user_templates_field().is_some() && !self.has_token_keys(),
                 "--user-subscribe and --user-publish have no effect without a key for tokens: they don't apply to sessions",
+            ),
+            (
+                !self.token_reject_claim.is_empty() && !self.has_token_keys(),
+                "--token-reject-claim has no effect without a key for tokens",
             ),
         ];
         warnings.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()

@@ -10,7 +10,8 @@ use crate::text::HIDDEN;
 /// The settings that authenticate clients of the API.
 const API_KEYS: [&str; 4] = ["token_key_file", "token_secret_file", "token_jwks_url", "auth_url"];
 /// The settings that use the claims of the API's tokens. They have no effect without a key.
-const API_CLAIMS: [&str; 4] = ["token_issuer", "token_audience", "user_subscribe", "user_publish"];
+const API_CLAIMS: [&str; 5] =
+    ["token_issuer", "token_audience", "token_reject_claim", "user_subscribe", "user_publish"];
 /// The settings that authenticate clients of the Mercure hub.
 const HUB_KEYS: [&str; 4] = [
     "mercure_publisher_key_file",
@@ -31,7 +32,7 @@ impl Config {
     /// # Errors
     /// The settings show that tokens were intended, but the node has no key to verify them.
     pub(super) fn check_keys(&self) -> Result<(), ConfigError> {
-        if self.has_keys() || self.insecure || self.temporary {
+        if self.has_token_keys() || self.insecure || self.temporary {
             return Ok(());
         }
 
@@ -44,6 +45,15 @@ impl Config {
                  --token-jwks-url), or use --insecure to run without"
             )
         };
+
+        // An auth URL is no substitute for a key here: it would accept the tokens that the operator means to reject.
+        if let Some(rule) = self.token_reject_claim.first() {
+            let setting = Setting::of("token_reject_claim");
+            return Err(self.sources.invalid_value(setting, &rule.to_string(), refusal("is for tokens")));
+        }
+        if self.has_keys() {
+            return Ok(());
+        }
 
         for (field, name, ignored) in self.sources.ignored() {
             let (text, reason) = match ignored {

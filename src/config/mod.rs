@@ -12,6 +12,7 @@
 //! network, and writes nothing.
 
 mod address;
+mod alternatives;
 mod check;
 mod environment;
 mod error;
@@ -36,6 +37,7 @@ pub(crate) use address::WebhookUrl;
 pub use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
 };
+pub(crate) use alternatives::{Alternatives, alternatives};
 use environment::Variable;
 pub use error::ConfigError;
 pub(crate) use inputs::{TOKEN_SECRET, content, placeholder_warning, secret_advice, secret_warning};
@@ -107,6 +109,9 @@ impl Config {
         }
         for (setting, variable) in environment::read(environment, &mut errors) {
             match variable {
+                Variable::Text(text) if setting.has_alternatives() => {
+                    sources.add(setting, Origin::Environment, alternatives(&text));
+                }
                 Variable::Text(text) => sources.add(setting, Origin::Environment, vec![text]),
                 Variable::Content(content) => sources.add_content(setting, content),
                 Variable::Ignored(name, reason) => sources.add_ignored(setting, name, reason),

@@ -9,11 +9,11 @@ use ipnet::IpNet;
 use super::Fallback::{Unset, Value};
 use super::schema::settings;
 use super::{
-    Advertised, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, HeaderName, JoinTarget,
-    JwksUrl, LogFormat, PeerAddress, Setting, Size, Sources, TableName, WebhookUrl,
+    Advertised, Alternatives, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, HeaderName,
+    JoinTarget, JwksUrl, LogFormat, PeerAddress, Setting, Size, Sources, TableName, WebhookUrl,
 };
 use crate::domain::topic_settings::DeclaredPolicies;
-use crate::domain::{OriginPattern, Pattern, PatternTemplate, Retention};
+use crate::domain::{ClaimRule, OriginPattern, Pattern, PatternTemplate, Retention};
 use crate::text::Input;
 
 /// The path of the configuration file. Not part of the table, since the file can't name itself.
@@ -91,10 +91,15 @@ settings! {
         auth_url: Option<AuthUrl> = Unset("none");
         /// Name of a request header to forward to --auth-url, in addition to Cookie and Authorization.
         auth_header: Vec<HeaderName> = Unset("none");
-        /// Audience that a token must have in its `aud` claim.
-        token_audience: Option<String> = Unset("not checked");
-        /// Issuer that a token must have in its `iss` claim.
-        token_issuer: Option<String> = Unset("not checked");
+        /// Audience that a token must have in its `aud` claim. To accept any of several audiences, repeat the flag, use a
+        /// TOML array, or put a JSON array into the environment variable. A value is never split at commas.
+        token_audience: Alternatives = Unset("not checked");
+        /// Issuer that a token must have in its `iss` claim. Like --token-audience, it takes several values. All
+        /// issuers share the same keys and users, so list only the names of one provider.
+        token_issuer: Alternatives = Unset("not checked");
+        /// Rules that reject tokens by their claims, such as `sts=pending,client_id`. A claim's name alone rejects any
+        /// value other than null. A name with a value rejects that string, number or boolean, also as an item of a list.
+        token_reject_claim: Vec<ClaimRule> = Unset("none");
         /// Maximum lifetime of a token. Tokens that are valid for longer are rejected. When you revoke a token, the
         /// revocation is kept for this time plus one minute.
         token_life_max: Duration = Value("1d"), from "1s";

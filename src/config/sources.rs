@@ -149,6 +149,14 @@ impl Sources {
             return Some("has a `#` comment, which counts as a part of its value: move the comment to its own line");
         }
 
+        let is_like_array = |value: &String| value.trim_start_matches(['"', '\'']).starts_with('[');
+        if setting.has_alternatives() && values.iter().any(is_like_array) {
+            return Some(
+                "has brackets, which count as a part of its value: repeat the flag, use a TOML array, or give the variable \
+                 a JSON array of strings, such as [\"a\",\"b\"]",
+            );
+        }
+
         let Kind::Many(item) = setting.kind else { return None };
         let has_quotes = values.iter().any(|value| value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']));
         // Check only lists of patterns, templates or texts for brackets. In other lists, they may enclose an IPv6 address.

@@ -36,6 +36,12 @@ fn check_refused(args: &str, expected: &str) {
 }
 
 #[track_caller]
+fn check_warning(args: &str, expected: &str) {
+    let warnings = try_load("", args).expect(args).all_warnings();
+    assert!(warnings.iter().any(|warning| warning.contains(expected)), "{args}: {warnings:?}");
+}
+
+#[track_caller]
 fn check_file_refused(file: &str, expected: &str) {
     assert_eq!(try_load(file, "").expect_err(file), expected);
 }
@@ -149,10 +155,64 @@ fn templates_that_are_unsafe_or_ineffective_are_refused_or_get_a_warning() {
         ("--auth-url=http://localhost --user-publish=a:{sub}", "don't apply to sessions"),
         ("--token-key-file=k --user-subscribe=a:{sub}:#", "`#` matches only itself"),
         ("--token-key-file=k REPL_USER_SUBSCRIBE=[a:{sub},b]", "has brackets or quotes"),
+        ("--token-key-file=k --user-subscribe=a:{sub};b:{org}", "a `;` counts as a part"),
+        ("--anonymous-subscribe=news;status", "a `;` counts as a part"),
     ] {
-        let warnings = try_load("", args).expect(args).all_warnings();
-        assert!(warnings.iter().any(|warning| warning.contains(expected)), "{args}: {warnings:?}");
+        check_warning(args, expected);
     }
+}
+
+#[test]
+fn several_audiences_or_issuers_come_from_an_array_and_are_never_split() {
+    let audiences = |file, args| settings(file, args).token_audience.0;
+    let key = "token-key-file = 'k'\n";
+    let file = "token-key-file = 'k'\ntoken-audience = ['a,b', 'c']\n";
+    assert_eq!(audiences(file, ""), ["a,b", "c"]);
+    assert_eq!(audiences(file, "--token-audience=d,e"), ["d,e"]);
+    assert_eq!(audiences(key, r#"REPL_TOKEN_AUDIENCE=["a,b","c"]"#), ["a,b", "c"]);
+    assert_eq!(audiences(key, r#"REPL_TOKEN_AUDIENCE='["a"]'"#), ["a"]);
+    assert_eq!(audiences(key, "REPL_TOKEN_AUDIENCE=a,b"), ["a,b"]);
+    assert_eq!(settings(key, r#"REPL_TOKEN_ISSUER=["a","b"]"#).token_issuer.0, ["a", "b"]);
+    check_refused(r#"REPL_TOKEN_ISSUER=["a",""]"#, "REPL_TOKEN_ISSUER: its value is not a non-empty string");
+
+    for mistake in ["REPL_TOKEN_AUDIENCE=[]", "REPL_TOKEN_AUDIENCE=[a,b]", r#"--token-audience=["a"]"#] {
+        assert_eq!(audiences(key, mistake), [mistake.split_once('=').expect("name=value").1]);
+        check_warning(&format!("--token-key-file=k {mistake}"), "has brackets");
+    }
+}
+
+#[test]
+#[allow(deprecated, reason = "the old names keep working")]
+fn the_released_settings_refuse_what_they_would_drop() {
+    let load_with = |name: &str, value: &str| {
+        load([], [("REPL_TOKEN_KEY_FILE".into(), "k".into()), (name.into(), value.into())])
+            .map(|loaded| loaded.settings)
+    };
+    assert_eq!(load_with("REPL_TOKEN_AUDIENCE", "a,b").expect("valid").token_audience.as_deref(), Some("a,b"));
+    assert!(load_with("REPL_TOKEN_AUDIENCE", r#"["a","b"]"#).is_err());
+    assert!(load_with("REPL_TOKEN_REJECT_CLAIM", "client_id").is_err());
+}
+
+#[test]
+fn rejected_claims_must_be_well_formed_and_need_a_key() {
+    let with_key = |file: &str, args: &str| settings(file, &format!("--token-key-file=k {args}"));
+    let clean = with_key("", "--token-reject-claim=sts=pending,client_id");
+    assert_eq!(clean.token_reject_claim.len(), 2);
+    assert_eq!(with_key("", "REPL_TOKEN_REJECT_CLAIM='sts=pending,client_id,'"), clean);
+    assert_eq!(with_key("token-reject-claim = ['sts = pending', 'client_id']", ""), clean);
+
+    for (args, expected) in [
+        ("--token-key-file=k --token-reject-claim=", "the claim's name is missing"),
+        ("--token-key-file=k --token-reject-claim=a,sts!=active", "`sts!=active` is not a rule"),
+        ("--token-key-file=k --token-reject-claim=sts\u{200b}=pending", "names no claim"),
+        ("--token-reject-claim=client_id", "has no key"),
+        ("--token-reject-claim=client_id --auth-url=http://localhost", "has no key"),
+    ] {
+        let error = try_load("", args).expect_err(args);
+        assert!(error.contains(expected), "{args}: {error}");
+    }
+    check_warning("--token-reject-claim=client_id --temporary=true", "no effect without a key");
+    check_warning("--token-key-file=k --token-reject-claim=sub=mch_*", "there are no wildcards");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Parsing the text of a setting into a value.
 
 use super::{Kind, Setting};
-use crate::domain::PatternTemplate;
-use crate::text::{self, Input};
+use crate::domain::{ClaimRule, PatternTemplate};
+use crate::text::{self, Input, Lookalike};
 
 /// A single value that can be parsed from text.
 pub(super) trait ParseValue: Sized + PartialOrd {
@@ -105,6 +105,23 @@ impl Value for Vec<PatternTemplate> {
                 .map_err(|error| InvalidText::new(text, format!("is not a template: {}", text::with_causes(&error))))
         };
         items(raw_values).filter(|text| !text.is_empty()).map(parse).collect()
+    }
+}
+
+/// Not a [`ParseValue`], for the same reason.
+impl Value for Vec<ClaimRule> {
+    const KIND: Kind = Kind::Many("RULE");
+
+    fn read(_: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        let parse = |text| match ClaimRule::parse(text) {
+            Ok(rule) if Lookalike::find(rule.claim()).is_some() => Err(InvalidText::new(text, "names no claim")),
+            Ok(rule) => Ok(rule),
+            Err(error) => Err(InvalidText::new(text, format!("is not a rule for a claim: {error}"))),
+        };
+
+        // A trailing comma is harmless, but a value without any rule is probably an unset shell variable.
+        let has_rule = items(raw_values).any(|text| !text.is_empty());
+        items(raw_values).filter(|text| !has_rule || !text.is_empty()).map(parse).collect()
     }
 }
 

@@ -28,6 +28,7 @@ macro_rules! text_conversions {
     };
 }
 
+mod claim_rule;
 mod clock_offset;
 mod cursor;
 mod ids;
@@ -51,6 +52,7 @@ mod trace_context;
 mod user_id;
 
 pub(crate) use self::sorted_set::{Offset, SortedSet};
+pub(crate) use claim_rule::ClaimRule;
 pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub(crate) use ids::WriterSeq;

@@ -25,6 +25,9 @@ pub(crate) struct AccessSettings {
     /// Likewise for `--user-publish`.
     #[serde(default)]
     pub(crate) user_publish: BTreeSet<String>,
+    /// Likewise for the rules of `--token-reject-claim`.
+    #[serde(default)]
+    pub(crate) token_reject_claim: BTreeSet<String>,
 }
 
 impl AccessSettings {
@@ -58,6 +61,8 @@ pub(super) fn finding(observations: &Observations) -> Option<Finding> {
             .map(|(one, other)| format!("Nodes {one} and {other} differ in `--user-subscribe`.")),
         find_pair(observations, |one, other| one.user_publish != other.user_publish)
             .map(|(one, other)| format!("Nodes {one} and {other} differ in `--user-publish`.")),
+        find_pair(observations, |one, other| one.token_reject_claim != other.token_reject_claim)
+            .map(|(one, other)| format!("Nodes {one} and {other} differ in `--token-reject-claim`.")),
     ];
     let differences: Vec<String> = differences.into_iter().flatten().collect();
     if differences.is_empty() {

@@ -142,6 +142,7 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
     let keys = |keys: &[u64]| AccessSettings { key_check_values: Some(keys.iter().copied().collect()), ..from_url() };
     let subscribing = |template: &str| AccessSettings { user_subscribe: [template.to_owned()].into(), ..from_url() };
     let publishing = || AccessSettings { user_publish: ["a:{sub}".to_owned()].into(), ..from_url() };
+    let rejecting = || AccessSettings { token_reject_claim: ["sts=pending".to_owned()].into(), ..from_url() };
     let of_release_0_7 = || {
         serde_json::from_str(r#"{"requiresCredentials":true,"keyCheckValues":null,"autoCreate":false}"#).expect("valid")
     };
@@ -156,6 +157,8 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
         (subscribing("a:{sub}"), subscribing("a:{sub}"), None),
         (subscribing("a:{sub}"), subscribing("b:{sub}"), Some("Nodes 1 and 2 differ in `--user-subscribe`.")),
         (publishing(), of_release_0_7(), Some("Nodes 1 and 2 differ in `--user-publish`.")),
+        (rejecting(), rejecting(), None),
+        (rejecting(), of_release_0_7(), Some("Nodes 1 and 2 differ in `--token-reject-claim`.")),
         (keys(&[1]), keys(&[2]), no_common_key),
         (keys(&[1]), keys(&[]), no_common_key),
         (keys(&[1]), open(), Some("Node 2 requires no token or session, but node 1 does.")),

@@ -71,12 +71,14 @@ impl HealthChecks {
                 .chain(outbox::findings(&self.outbox, id));
 
             let templates = self.verifier.as_ref().map(|verifier| verifier.user_templates());
+            let rejected_claims = self.verifier.iter().flat_map(|verifier| &verifier.rules().rejected_claims);
             let access = AccessSettings {
                 requires_credentials: self.verifier.is_some(),
                 key_check_values: self.verifier.as_ref().and_then(|verifier| verifier.key_check_values(cluster)),
                 auto_create: node.topic_defaults().auto_create,
                 user_subscribe: templates.iter().flat_map(|all| &all.subscribe).map(ToString::to_string).collect(),
                 user_publish: templates.iter().flat_map(|all| &all.publish).map(ToString::to_string).collect(),
+                token_reject_claim: rejected_claims.map(ToString::to_string).collect(),
             };
             (self.metrics.counters(&node.counts()), access, findings.collect())
         })

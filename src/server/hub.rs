@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::keys::{Keys, KeysError};
-use crate::auth::{HubPolicy, Rights, TokenPolicy, TokenVerifier};
+use crate::auth::{HubPolicy, Rights, TokenRules, TokenVerifier};
 use crate::config::{AudienceUrl, Config};
 use crate::domain::Retention;
 use crate::domain::topic_settings::DefaultSettings;
@@ -26,7 +26,7 @@ pub(super) async fn load(config: &Config) -> Result<Option<Loaded>, KeysError> {
 
     let verifier = async |mut keys: Keys| -> Result<Verifier, KeysError> {
         keys.refresh().await;
-        let token_rules = TokenPolicy { life_max: config.token_life_max, ..TokenPolicy::default() };
+        let token_rules = TokenRules { life_max: config.token_life_max, ..TokenRules::default() };
         Ok((Arc::new(keys.verifier(token_rules, Rights::default())?), keys))
     };
     let [publishers, subscribers] = keys(config)?;

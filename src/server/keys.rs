@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
-use crate::auth::{KeyError, KeySet, Rights, TokenPolicy, TokenVerifier, UserTemplates};
+use crate::auth::{KeyError, KeySet, Rights, TokenRules, TokenVerifier, UserTemplates};
 use crate::config::{Config, JwksUrl, secret_warning};
 use crate::domain::Timestamp;
 use crate::node::Node;
@@ -89,12 +89,22 @@ struct KeyFile {
     placeholders: Placeholders,
 }
 
+/// A token verifier whose keys are loaded only once.
+#[derive(Debug)]
+pub(crate) struct LoadedVerifier {
+    pub(crate) verifier: Arc<TokenVerifier>,
+    /// The issuer's URL and the cause, if its keys couldn't be fetched.
+    pub(crate) issuer_error: Option<String>,
+}
+
 /// Creates the token verifier. `None` if clients are not authenticated.
 ///
 /// # Errors
 /// A file can't be used.
-pub(crate) async fn load_verifier(config: &Config) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
-    Ok(load(config).await?.map(|(verifier, _)| verifier))
+pub(crate) async fn load_verifier(config: &Config) -> Result<Option<LoadedVerifier>, KeysError> {
+    let Some((verifier, keys)) = load(config).await? else { return Ok(None) };
+    let issuer_error = keys.issuer_error.borrow().clone();
+    Ok(Some(LoadedVerifier { verifier, issuer_error }))
 }
 
 /// Checks the key files.
@@ -117,9 +127,10 @@ pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, 
     let mut keys = Keys { url: config.token_jwks_url.clone(), ..Keys::from_files(key_files(config))? };
     keys.refresh().await;
 
-    let token_rules = TokenPolicy {
-        audience: config.token_audience.clone(),
-        issuer: config.token_issuer.clone(),
+    let token_rules = TokenRules {
+        audiences: config.token_audience.0.clone(),
+        issuers: config.token_issuer.0.clone(),
+        rejected_claims: config.token_reject_claim.clone(),
         life_max: config.token_life_max,
         // Whether users get rights to the per-user topics `inbox:USER`.
         inboxes: config.inboxes,
@@ -164,8 +175,8 @@ impl Keys {
         Ok(Self { url: url.cloned(), ..Self::from_files(inputs.iter().map(file).collect())? })
     }
 
-    pub(super) fn verifier(&self, policy: TokenPolicy, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
-        Ok(TokenVerifier::new(self.all()?, policy, anonymous))
+    pub(super) fn verifier(&self, rules: TokenRules, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
+        Ok(TokenVerifier::with_rules(self.all()?, rules, anonymous))
     }
 
     fn all(&self) -> Result<KeySet, KeyError> {

@@ -42,7 +42,7 @@ pub use self::error::RunError;
 pub(crate) use self::error::{hint, socket_hint};
 use self::host::Host;
 pub use self::keys::KeysError;
-pub(crate) use self::keys::load_verifier;
+pub(crate) use self::keys::{LoadedVerifier, load_verifier};
 pub use self::listeners::Listener;
 use self::listeners::Listeners;
 use self::parts::Parts;

@@ -117,28 +117,38 @@ impl Caller {
 
         // A request can carry several token cookies, set by other hosts of the site or by earlier visits. So each one
         // is verified, and the valid one that expires last is used, provided that all valid ones name the same user.
+        // Tokens with a rejected claim must name that user too, or rejecting one would let the other user in.
         let mut valid = Vec::new();
+        let mut rejected_users = Vec::new();
         for token in cookies {
             match verify_token(app, verifier, parts, token) {
                 Ok(credential) => valid.push(credential),
-                Err(error) => rejections.push(error),
+                Err(error) => {
+                    if error.is_for_rejected_claim() {
+                        rejected_users.push(verifier.signed_subject(token));
+                    }
+                    rejections.push(error);
+                }
             }
         }
 
         let Some(newest) = valid.iter().max_by_key(|credential| credential.principal.expires_at) else {
-            if let Some(user) = session::user(app, parts).await? {
+            let may_use_session = !rejections.iter().any(|rejection| rejection.rules_out_session(verifier));
+            if may_use_session && let Some(user) = session::user(app, parts).await? {
                 check_revocation(app, parts, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
                 return Ok(Self::Authenticated(user));
             }
             // If a token failed only because its key is still being fetched, report that error, since a retry may
-            // succeed.
-            return match rejections.into_iter().max_by_key(TokenRejection::is_temporary) {
+            // succeed. Otherwise, a rejected claim explains more than a foreign token does.
+            let priority = |rejection: &TokenRejection| (rejection.is_temporary(), rejection.is_for_rejected_claim());
+            return match rejections.into_iter().max_by_key(priority) {
                 Some(error) => Err(error.reject(app)),
                 None => Ok(Self::Anonymous(verifier.anonymous_credential())),
             };
         };
 
-        if valid.iter().any(|other| other.principal.bearer.subject != newest.principal.bearer.subject) {
+        let mut users = valid.iter().map(|credential| &credential.principal.bearer.subject).chain(&rejected_users);
+        if users.any(|user| *user != newest.principal.bearer.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::of(ErrorCode::InvalidToken, detail));
         }

@@ -19,10 +19,7 @@ pub(super) fn verify_token(
     token: &str,
 ) -> Result<Arc<Credential>, TokenRejection> {
     let credential = verifier.credential(token, Timestamp::now()).map_err(|refused| {
-        if matches!(
-            refused,
-            RefusedToken::Claims(_) | RefusedToken::TooManyPatterns(_) | RefusedToken::Token(TokenError::Claim(_))
-        ) {
+        if refused.has_valid_signature() {
             let reason = (*refused.error() == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
             RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
         }
@@ -74,7 +71,18 @@ pub(in crate::http) enum TokenRejection {
 
 impl TokenRejection {
     pub(super) fn may_be_for_another_service(&self) -> bool {
-        matches!(self, Self::Token(refused) if refused.error().may_be_for_another_service())
+        matches!(self, Self::Token(refused) if refused.may_be_for_another_service())
+    }
+
+    /// Whether the token matches `--token-reject-claim`.
+    pub(super) fn is_for_rejected_claim(&self) -> bool {
+        matches!(self, Self::Token(RefusedToken::Rejected(_)))
+    }
+
+    /// Whether the auth URL must not be asked. It would get the token too, and might accept one that
+    /// `--token-reject-claim` rejects, or will reject once its key has been fetched.
+    pub(super) fn rules_out_session(&self, verifier: &TokenVerifier) -> bool {
+        self.is_for_rejected_claim() || (self.is_temporary() && !verifier.rules().rejected_claims.is_empty())
     }
 
     /// Whether the rejection is temporary, so that a retry with the same token may succeed.
@@ -85,7 +93,7 @@ impl TokenRejection {
 
     pub(in crate::http) fn reject(self, app: &App) -> Problem {
         app.metrics.token_refused(match &self {
-            Self::Token(refused) => refused.error().reason(),
+            Self::Token(refused) => refused.reason(),
             Self::Revoked | Self::RevokedWithoutIat => "revoked",
         });
         match self {

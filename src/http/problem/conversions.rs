@@ -211,9 +211,10 @@ impl From<RefusedToken> for Problem {
     fn from(refused: RefusedToken) -> Self {
         match refused {
             RefusedToken::Token(error) => error.into(),
-            RefusedToken::Claims(_) | RefusedToken::TooManyPatterns(_) => {
-                Self::of(ErrorCode::InvalidToken, error_as_sentence(&refused))
-            }
+            RefusedToken::Claims(_)
+            | RefusedToken::Mismatch { .. }
+            | RefusedToken::TooManyPatterns(_)
+            | RefusedToken::Rejected(_) => Self::of(ErrorCode::InvalidToken, error_as_sentence(&refused)),
         }
     }
 }

@@ -5,6 +5,7 @@ mod forward_auth;
 mod guards;
 mod hostile_input;
 mod registry_limits;
+mod rejected_claims;
 mod revocations;
 mod secrets;
 mod tls;

@@ -14,7 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::support::cluster::{Client, Cluster, Message, Node, Observation, Subscriber, wait_until};
+use crate::support::cluster::{Client, Cluster, Message, Node, Observation, Subscriber, serve, wait_until};
+use crate::support::program::{repl, run_command};
 
 /// Writes a new key pair to `<name>.pem` and `<name>.pub.pem`.
 fn write_keys(directory: &Path, name: &str) {
@@ -350,14 +351,29 @@ fn a_created_token_has_the_issuer_and_audience_of_the_nodes_variables_unless_fla
     for (flags, required) in [
         (&[][..], "--token-issuer i --token-audience a"),
         (&["--issuer", "j", "--audience", "b"], "--token-issuer j --token-audience b"),
+        (&[], "--token-issuer j --token-issuer i --token-audience a --token-audience b"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        command.current_dir(directory.path()).envs([("REPL_TOKEN_ISSUER", "i"), ("REPL_TOKEN_AUDIENCE", "'a'")]);
+        command
+            .current_dir(directory.path())
+            .envs([("REPL_TOKEN_ISSUER", r#"["i", "k"]"#), ("REPL_TOKEN_AUDIENCE", "'a'")]);
         let created = command.args(["token", "create", "--key-file", "key.pem"]).args(flags).output().expect("it runs");
         let created = String::from_utf8(created.stdout).expect("a token");
         let verified = token(directory.path(), &format!("verify {created} --token-key-file key.pub.pem {required}"));
         assert!(verified.status.success(), "{verified:?}");
     }
+}
+
+#[tokio::test]
+async fn token_verify_says_why_the_issuers_keys_are_missing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    write_keys(directory.path(), "key");
+    let created = create(directory.path(), "--key-file key.pem");
+    let url = format!("http://{}/keys", serve("127.0.0.1", axum::Router::new()).await);
+
+    let verified = run_command(repl(&["token", "verify", &created, "--token-jwks-url", &url])).await;
+    let text = String::from_utf8(verified.stderr).expect("UTF-8");
+    assert!(verified.status.code() == Some(1) && text.contains(&url) && text.contains("404"), "{text}");
 }
 
 #[test]
@@ -383,7 +399,7 @@ fn tokens_are_created_and_verified_on_the_command_line() {
         let verified = token(directory.path(), &format!("verify {created} {public} --token-issuer other"));
         assert_eq!(verified.status.code(), Some(1));
         let text = String::from_utf8(verified.stderr).expect("UTF-8");
-        assert!(text.contains("`iss`") && !text.contains(&created), "{text}");
+        assert!(text.contains(r#"`iss` is "i""#) && !text.contains(&created), "{text}");
     }
     let long = token(directory.path(), "create --secret-file secret --expires-in 30d");
     let warning = String::from_utf8(long.stderr).expect("UTF-8");

@@ -13,7 +13,7 @@ use crate::support::program::{repl, run_command};
 const TEMPLATES: [&str; 4] = ["--user-subscribe", "user:{sub},org:{o.id}:**", "--user-publish", "typing:{o.id}"];
 
 /// Signs a provider's token, which has these claims and is valid for an hour.
-fn sign(secret_file: &str, mut claims: Value) -> String {
+pub(super) fn sign(secret_file: &str, mut claims: Value) -> String {
     let now = jiff::Timestamp::now().as_second();
     claims["iat"] = now.into();
     claims["exp"] = (now + 3_600).into();

@@ -1,5 +1,7 @@
 //! Valid and invalid tokens and keys.
 
+mod rules;
+
 use std::time::Duration;
 
 use ::pem::Pem;
@@ -14,6 +16,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use self::rules::{rejecting, verifier_with_rules};
 use super::*;
 use crate::domain::{Pattern, PatternTemplate, Timestamp, TokenIdentity, TopicName};
 use crate::fuzz::Target;
@@ -103,7 +106,7 @@ fn fuzz_tokens() {
     };
     let valid = sign(&json!({ "exp": NOW_SECONDS + 9, "repl": { "publish": ["a:**"], "data": {} } }));
     let tokens = vec![badly_signed("EdDSA"), badly_signed("ES256"), valid.into_bytes()];
-    let verifier = hmac_verifier();
+    let verifier = verifier_with_rules(rejecting(&["aud=b", "repl.data.a=2"]));
     Target::new("tokens", tokens).run(|input| {
         let _ = verifier.verify(&String::from_utf8_lossy(input), now());
     });
@@ -498,8 +501,12 @@ fn tokens_with_keycloak_entra_and_cognito_style_claims_are_accepted() {
     let cognito = json!({ "sub": "0b5c7e1a", "client_id": "app", "token_use": "access", "repl": repl });
     assert_eq!(check("sub", cognito), "team:0b5c7e1a");
 
-    for claims in [json!({ "client_id": "other" }), json!({ "client_id": "app", "aud": "another-api" })] {
-        assert_eq!(check("sub", claims), ClaimError::Audience.to_string());
+    for (claims, quoted) in [
+        (json!({ "client_id": "other" }), r#"`client_id` is "other""#),
+        (json!({ "client_id": "app", "aud": ["another-api"] }), r#"`aud` is ["another-api"]"#),
+        (json!({}), "`aud` is missing"),
+    ] {
+        assert_eq!(check("sub", claims), format!("{}: {quoted}", ClaimError::Audience));
     }
     assert!(check("oid", json!({ "sub": "ada", "aud": "app", "repl": repl })).contains("`oid` is missing"));
     assert!(check("sub", json!({ "aud": "app", "repl": r#"{"publsh":["a"]}"# })).contains("unknown field `publsh`"));
