@@ -30,6 +30,12 @@ test('the manual is accessible: light on a desktop, and dark on a phone', {skip}
       const boxes = page.locator(viewport === PHONE.viewport ? '.table' : 'pre')
       const scrolling = await boxes.evaluateAll((all) => all.filter((box) => box.scrollWidth > box.clientWidth).length)
       assert.equal(scrolling, 0, `${page.url()} has code or tables that scroll sideways`)
+      // Only a table of figures may be so wide that its last columns need scrolling.
+      const hiddenColumns = await page.locator('.table:not(:has(.numeric)) th').evaluateAll((headings) => {
+        const isHidden = (heading) => heading.getBoundingClientRect().left >= heading.closest('.table').getBoundingClientRect().right
+        return headings.filter(isHidden).map((heading) => heading.textContent)
+      })
+      assert.deepEqual(hiddenColumns, [], `${page.url()} has columns that are wholly out of view`)
     }
     // The next page loads on the device that this one has ended on.
     devices.reverse()

@@ -129,6 +129,8 @@ const ELSEWHERE = [
   ['docs/answers.md', undefined, 'sh', 'tests/guides'],
   ['docs/cursors.md', undefined, 'sh', 'tests/guides'],
   ['docs/html.md', undefined, 'sh', 'tests/guides'],
+  ['docs/identity-providers.md', undefined, 'toml', 'tests/guides'],
+  ['docs/identity-providers.md', undefined, 'ts', 'tests/providers'],
   ['docs/lists.md', undefined, 'sh', 'tests/guides'],
   ['docs/offline.md', undefined, 'sh', 'tests/guides'],
   ['docs/outbox.md', undefined, 'sh', 'tests/guides'],

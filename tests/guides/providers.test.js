@@ -2,14 +2,17 @@
 import assert from 'node:assert/strict'
 import {generateKeyPairSync, sign} from 'node:crypto'
 import {once} from 'node:events'
-import {readFileSync} from 'node:fs'
+import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
 import {createServer} from 'node:http'
+import {tmpdir} from 'node:os'
+import {join} from 'node:path'
 import test from 'node:test'
 
 import {Broker} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
 import {skipWithout} from '../browser/support/proxy.js'
+import {PROVIDERS} from '../providers/guide.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
 const guide = Document.of('docs/frameworks/better-auth.md')
@@ -22,48 +25,79 @@ const RUN = guide.codeBlocks('Run it', 'sh', 'server', 'broker')
 const BACKEND = guide.codeBlocks('Publish from your backend', 'sh', 'write', 'notify')
 assert.deepEqual(guide.unusedBlocks(), [])
 
-const ACCESS = readFileSync(new URL('../../docs/access.md', import.meta.url), 'utf8')
-
-/** The claims of a user's token, by the provider's name in the manual. `org` is undefined for a user who has none. */
+/**
+ * Each provider's tokens. `user` returns the claims of a signed-in user, whose `org` is undefined if they have none. Each of
+ * `accepted` and `rejected` changes these claims to those of another kind of token.
+ */
 const SHAPES = {
-  'Amazon Cognito': (sub, org) => ({
-    'iss': 'https://cognito-idp.REGION.amazonaws.com/POOL_ID', 'client_id': 'APP_CLIENT_ID', 'token_use': 'access',
-    'sub': sub, 'cognito:groups': org && [org, 'staff'],
-  }),
-  'Auth0': (sub, org) => ({
-    iss: 'https://DOMAIN/', aud: ['API_IDENTIFIER', 'https://DOMAIN/userinfo'], azp: 'client', sub, org_id: org,
-  }),
-  'Clerk': (sub, org) => ({
-    iss: 'https://FRONTEND_API', azp: 'https://app.example', v: 2, sub, o: org && {id: org, slg: 'slug', rol: 'admin'},
-  }),
-  'Firebase': (sub, org) => ({
-    iss: 'https://securetoken.google.com/PROJECT_ID', aud: 'PROJECT_ID', sub, user_id: sub,
-    firebase: {identities: {}, sign_in_provider: 'password'}, org,
-  }),
-  'Keycloak': (sub, org) => ({
-    iss: 'https://HOST/realms/REALM', aud: ['AUDIENCE', 'account'], azp: 'client', typ: 'Bearer', sub, organization: org && [org],
-  }),
-  'Supabase': (sub, org) => ({
-    iss: 'https://PROJECT.supabase.co/auth/v1', aud: 'authenticated', role: 'authenticated', sub,
-    app_metadata: {provider: 'email', org: org ?? null}, user_metadata: {org: 'acme'}, is_anonymous: !org,
-  }),
+  'Amazon Cognito': {
+    user: (sub, org) => ({
+      'iss': 'https://issuer-cognito-idp.REGION.amazonaws.com/POOL_ID', 'client_id': 'WEB_CLIENT_ID', 'token_use': 'access',
+      sub, org, 'cognito:groups': ['acme'],
+    }),
+    accepted: [{client_id: 'MOBILE_CLIENT_ID'}],
+    rejected: [{client_id: 'machine'}, {token_use: 'id', aud: 'WEB_CLIENT_ID', client_id: undefined}],
+  },
+  'Auth0': {
+    user: (sub, org) => ({iss: 'https://DOMAIN/', aud: ['API_IDENTIFIER', 'https://DOMAIN/userinfo'], azp: 'client', sub, org_id: org}),
+    accepted: [{gty: 'password'}],
+    rejected: [{gty: 'client-credentials'}],
+  },
+  'Better Auth': {
+    user: (sub, org) => ({iss: 'http://BASE_URL', aud: 'http://BASE_URL', sub, orgs: org ? [org] : [], isAnonymous: false}),
+    accepted: [{isAnonymous: null}],
+    rejected: [{isAnonymous: true}, {client_id: 'app', azp: 'app'}],
+  },
+  'Clerk': {
+    user: (sub, org) => ({
+      iss: 'https://FRONTEND_API', azp: 'https://app.example', v: 2, sts: 'active', sub, o: org && {id: org, slg: 'slug', rol: 'admin'},
+    }),
+    accepted: [{sts: undefined}],
+    rejected: [{sts: 'pending'}, {client_id: 'app', scope: 'email'}, {scopes: 'mch_2'}, {aud: ['mch_2']}],
+  },
+  'Firebase': {
+    user: (sub, org) => ({
+      iss: 'https://securetoken.google.com/PROJECT_ID', aud: 'PROJECT_ID', sub, user_id: sub,
+      firebase: {identities: {}, sign_in_provider: 'password'}, org,
+    }),
+    accepted: [{firebase: {sign_in_provider: 'google.com'}}],
+    rejected: [{firebase: {sign_in_provider: 'anonymous'}}],
+  },
+  'Keycloak': {
+    user: (sub, org) => ({
+      iss: 'https://HOST/realms/REALM', aud: ['WEB_AUDIENCE', 'account'], azp: 'client', typ: 'Bearer', sub, organization: org && [org],
+    }),
+    accepted: [{aud: 'MOBILE_AUDIENCE'}],
+    rejected: [{client_id: 'machine'}, {typ: 'ID'}],
+  },
+  'Supabase': {
+    user: (sub, org) => ({
+      iss: 'https://PROJECT.supabase.co/auth/v1', aud: 'authenticated', role: 'authenticated', aal: 'aal2', sub,
+      app_metadata: {provider: 'email', org: org ?? null}, user_metadata: {org: 'acme'}, is_anonymous: false,
+    }),
+    accepted: [{client_id: null}],
+    rejected: [{aal: 'aal1'}, {is_anonymous: true}, {client_id: 'app'}],
+  },
 }
 
 const KEYS = generateKeyPairSync('rsa', {modulusLength: 2048})
 
-for (const [provider, claimsOf] of Object.entries(SHAPES)) {
-  test(`with the manual's settings for ${provider}, users read their own topics and no others`, async (t) => {
-    const {issuer, audience, placeholder} = settingsOf(provider)
-    const node = await Broker.start(t, '--token-jwks-url', await serveKeys(t), '--token-issuer', issuer,
-      ...(audience ? ['--token-audience', audience] : []), '--user-subscribe', `user:{sub},org:${placeholder}:**`)
+for (const [provider, {settings}] of Object.entries(PROVIDERS)) {
+  test(`with the manual's settings for ${provider}, only signed-in users read topics, and only their own`, async (t) => {
+    const {user, accepted, rejected} = SHAPES[provider]
+    const file = writeSettings(t, settings.replaceAll('BASE_URL', 'http://BASE_URL'))
+    const node = await Broker.start(t, '--config', file, '--token-jwks-url', await serveKeys(t))
 
     const topics = ['user:auth0|ada', 'user:bob', 'user:eve', 'org:acme:news', 'org:globex:news', 'org:null:news', 'org::news']
     const readableFor = (claims) => readable(node.url, signed(claims), topics)
-    assert.deepEqual(await readableFor(claimsOf('auth0|ada', 'acme')), ['user:auth0|ada', 'org:acme:news'])
-    assert.deepEqual(await readableFor(claimsOf('bob', 'globex')), ['user:bob', 'org:globex:news'])
-    assert.deepEqual(await readableFor(claimsOf('eve', undefined)), ['user:eve'])
-    assert.deepEqual(await readableFor({...claimsOf('bob', 'globex'), aud: 'another-application'}), [])
-    assert.deepEqual(await readableFor({...claimsOf('bob', 'globex'), iss: 'https://another.example'}), [])
+    assert.deepEqual(await readableFor(user('auth0|ada', 'acme')), ['user:auth0|ada', 'org:acme:news'])
+    assert.deepEqual(await readableFor(user('eve', undefined)), ['user:eve'])
+    for (const change of [{}, ...accepted]) {
+      assert.deepEqual(await readableFor({...user('bob', 'globex'), ...change}), ['user:bob', 'org:globex:news'], JSON.stringify(change))
+    }
+    for (const change of [{aud: 'another-application'}, {iss: 'https://another.example'}, ...rejected]) {
+      assert.deepEqual(await readableFor({...user('bob', 'globex'), ...change}), [], JSON.stringify(change))
+    }
   })
 }
 
@@ -98,6 +132,12 @@ test('the guide to Better Auth works as pasted', {skip: skip || process.env.NO_P
     assert.deepEqual(await readableFor(bob), [topics[1]])
   })
 
+  await t.test("the provider guide's settings reject the token of an anonymous user", async (t) => {
+    const node = await Broker.start(t, '--config', writeSettings(t, PROVIDERS['Better Auth'].settings.replaceAll('BASE_URL', url)))
+    const response = await fetch(`${node.url}/topics`, {headers: {Authorization: `Bearer ${(await bob.call('token')).token}`}})
+    assert.match((await response.json()).detail, /its `isAnonymous` claim/)
+  })
+
   await t.test('a user can neither end the lobby nor forge a sender', async () => {
     const headers = {'Authorization': `Bearer ${(await bob.call('token')).token}`, 'Content-Type': 'application/json'}
     const publish = (message) => fetch(`${workspace.brokerUrl}/topics/lobby`, {method: 'POST', headers, body: JSON.stringify(message)})
@@ -106,11 +146,12 @@ test('the guide to Better Auth works as pasted', {skip: skip || process.env.NO_P
   })
 })
 
-/** A provider's row in the manual's table: the first code span of each cell. */
-function settingsOf(provider) {
-  const cells = ACCESS.split('\n').find((line) => line.startsWith(`| ${provider} |`)).split('|').slice(2)
-  const [issuer, , audience, placeholder] = cells.map((cell) => /`(.+?)`/.exec(cell)?.[1])
-  return {issuer, audience, placeholder}
+/** Saves a settings file until the end of the test, and returns its path. */
+function writeSettings(t, text) {
+  const folder = mkdtempSync(join(tmpdir(), 'repl-provider-'))
+  t.after(() => rmSync(folder, {recursive: true}))
+  writeFileSync(join(folder, 'repl.toml'), text)
+  return join(folder, 'repl.toml')
 }
 
 /** Publishes the public key, and returns its URL. The path has an `@`, as Firebase's does. */

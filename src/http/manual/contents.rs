@@ -62,6 +62,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("rights", "Changing permissions", "docs/rights.md").nested(),
             page!("documents", "Permissions per document", "docs/documents.md").nested(),
             page!("sessions", "Sessions", "docs/sessions.md").nested(),
+            page!("identity-providers", "Identity providers", "docs/identity-providers.md").nested(),
             page!("lists", "Live lists", "docs/lists.md"),
             page!("presence", "Presence", "docs/presence.md"),
             page!("cursors", "Typing and cursors", "docs/cursors.md"),
