@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help start run check test verify verify-core test-released test-kubernetes repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released test-kubernetes repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd providers golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 # Lists the targets that have a `##` comment, under the `##@` headings.
 help:
@@ -177,6 +177,11 @@ client-model: setup ## Run the TypeScript client through 20,000 simulated scenar
 client-crowd: ## Run 1,000 pages that poll, and 1,000 users with quotas, through failures of nodes
 	CLIENT_USERS=$(or $(USERS),1000) $(MAKE) test-client $(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) \
 		ARGS="tests/crowd.test.ts --reporter=verbose"
+
+# Without a build: make providers PROGRAM=path/to/repl.
+providers: client $(if $(PROGRAM),,build) ## Follow the guide to identity providers with the real Keycloak, and type-check its code (needs root)
+	tests/verify/setup providers
+	$(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) tests/providers/run $(ARGS)
 
 ##@ Benchmarks (see bench/README.md)
 

@@ -56,3 +56,17 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/toolchain
       - run: make test-kubernetes
+
+  providers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      # For a network namespace.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/toolchain
+      - run: make providers QUICK=1

@@ -12,7 +12,7 @@ STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
 .PHONY: linters $(STEPS)
 
 # The step that installs the checks' tools. `setup` includes `linters`, and the two must not write to the same folders at once.
-INSTALL := $(if $(filter-out linters client $(CHECKS),$(MAKECMDGOALS)),setup,linters)
+INSTALL := $(if $(filter-out linters client providers $(CHECKS),$(MAKECMDGOALS)),setup,linters)
 
 # `all` and `repeat` set it to a wrapper that records the step.
 STEP :=

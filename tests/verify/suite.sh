@@ -15,6 +15,7 @@ GECKODRIVER_PREFIX=$TARGET/geckodriver
 DOCKER_PREFIX=$TARGET/docker
 HELM_PREFIX=$TARGET/helm
 export WEBKIT_ROOT=$TARGET/webkit
+export KEYCLOAK=$TARGET/keycloak
 H2SPEC=$TARGET/h2spec/h2spec
 SHELLCHECK_ROOT=$TARGET/shellcheck
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
