@@ -117,10 +117,10 @@ test('an installation of the chart keeps every message through all procedures of
     await operator.run(STEPS.runBackupJob)
     const saved = traffic.acknowledged.length
 
-    await assert.rejects(operator.run(STEPS.defineMaintenance, 'BACKUP=/backups/weekly.backup', STEPS.restore), /weekly\.backup/)
+    await assert.rejects(operator.run(STEPS.defineMaintenance, 'RESTORE_FROM=/backups/weekly.backup', STEPS.restore), /weekly\.backup/)
     await traffic.check()
 
-    assert.match(await operator.run(STEPS.defineMaintenance, 'BACKUP=/backups/daily.backup', STEPS.restore), /^restored/m)
+    assert.match(await operator.run(STEPS.defineMaintenance, 'RESTORE_FROM=/backups/daily.backup', STEPS.restore), /^restored/m)
     await install()
     await operator.untilVoters(3)
     await traffic.checkNewCluster(saved)

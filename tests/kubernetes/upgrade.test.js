@@ -50,10 +50,10 @@ test("the last release's installation upgrades in place, and no later step delet
     assert.match(await operator.run(STEPS.backUp, 'mv "$BACKUP" good.backup', 'head -c -10 good.backup >damaged.backup'), /^valid/m)
     const saved = traffic.acknowledged.length
 
-    await assert.rejects(operator.run(STEPS.defineMaintenance, 'BACKUP=damaged.backup', STEPS.restore), /backup/)
+    await assert.rejects(operator.run(STEPS.defineMaintenance, 'RESTORE_FROM=damaged.backup', STEPS.restore), /backup/)
     await traffic.check()
 
-    assert.match(await operator.run(STEPS.defineMaintenance, 'BACKUP=good.backup', STEPS.restore), /^restored/m)
+    assert.match(await operator.run(STEPS.defineMaintenance, 'RESTORE_FROM=good.backup', STEPS.restore), /^restored/m)
     await apply()
     await operator.untilVoters(5)
     await traffic.checkNewCluster(saved)
