@@ -39,6 +39,14 @@ export function hasController(values: Values): boolean {
 }
 
 /**
+ * Whether the values are one of the two branches of an SDK's `tee()`. Both share one controller, so aborting one would
+ * abort the other too. The iterator of a whole stream is a generator, and that of a branch isn't.
+ */
+export function isBranch(values: Values, iterator: AsyncIterator<unknown>): boolean {
+  return 'tee' in values && !iterator.throw
+}
+
+/**
  * Closes the connection of an SDK's stream. Calling the iterator's `return` isn't enough: it takes effect only after
  * the next value, and in Ollama's SDK it leaves the connection open.
  */

@@ -106,11 +106,8 @@ function fromValues(values: sdk.Values): Source {
   }
 
   const cancel = async (): Promise<unknown> => {
-    // An iterator without `return` is one of the two branches of an SDK's `tee()`. Both share one controller, so
-    // aborting this branch would abort the other too.
-    const mayAbort = !isDone && !!iterator.return
-    if (mayAbort) sdk.abort(values)
-    return Promise.all([inner?.cancel(), mayAbort && iterator.return?.()])
+    if (!isDone && !sdk.isBranch(values, iterator)) sdk.abort(values)
+    return Promise.all([inner?.cancel(), !isDone && iterator.return?.()])
   }
   return {pieces: read(), cancel}
 }
