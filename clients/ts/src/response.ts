@@ -137,6 +137,12 @@ export async function response(
   })
 }
 
+/** Resolves when a topic has a final message that reports no failure. Rejects if the topic is incomplete. */
+export function untilEnded(context: Context, topic: string, signal: AbortSignal): Promise<void> {
+  const output = {write: () => undefined, format: createFormat(false), signal}
+  return copy(context, {topic, resumedAt: undefined}, Infinity, output)
+}
+
 /** Writes the events of a response, and the comment that ends it. Throws if it is incomplete. */
 async function copyToEnd(context: Context, selection: Selection, patienceMs: number, output: Output): Promise<void> {
   const {topic, resumedAt} = selection

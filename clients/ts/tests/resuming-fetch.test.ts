@@ -4,7 +4,7 @@ import {Readable} from 'node:stream'
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
 import {systemClock} from '../src/clock.js'
-import {resumingFetch} from '../src/fetch/index.js'
+import {createRuns, resumingFetch, type RunsOptions} from '../src/fetch/index.js'
 import {createTopic, pipe, response} from '../src/index.js'
 import {connect} from './support/answers.js'
 import {bundle} from './support/bundle.js'
@@ -209,6 +209,97 @@ describe.for(['aborted', 'cancelled'])('a response that is %s', (how) => {
     await stop(route, () => clock.timers.join() === '0')
     await until('no timer', () => clock.timers.length === 0)
     expect(route.requests).toHaveLength(1)
+  })
+})
+
+test('a request is not repeated after the device has slept', async () => {
+  const date = vi.spyOn(systemClock, 'date').mockReturnValue(0)
+  onTestFinished(() => date.mockRestore())
+  const route = await startRoute((response) => {
+    date.mockReturnValue(2 * 3_600_000)
+    response.destroy()
+  })
+
+  await expect(read(route)).rejects.toThrow('unreachable')
+  expect(route.requests).toHaveLength(1)
+})
+
+describe('createRuns', () => {
+  const ASK = {...POST, body: '{"question":1}'}
+  const WHOLE = ends(BEGIN + event(1) + END)
+
+  function createStorage(): NonNullable<RunsOptions<unknown>['storage']> {
+    const items = new Map<string, string>()
+    return {getItem: (key) => items.get(key) ?? null, setItem: (key, value) => void items.set(key, value)}
+  }
+
+  /** Names the ids of the runs A, B and so on. */
+  function targetsOf({requests}: MockServer): string[] {
+    const ids: string[] = []
+    const name = (id: string): string => 'ABC'.charAt(ids.includes(id) ? ids.indexOf(id) : ids.push(id) - 1)
+    return requests.map(({request}) => `${request.method} ${request.url?.replace(/[0-9a-f]{32}/, name)}`)
+  }
+
+  test('gives each request a run of its own, repeats it through an outage, and hides the ids of events', async () => {
+    const route = await startRoute(noResponse, ...Array<Reply>(5).fill(status(502)), WHOLE)
+    const runs = createRuns(`${route.url}/answers/?chat=1`)
+    expect(await (await runs.fetch(route.url, ASK)).text()).toBe('data: 1\n\n')
+    await (await runs.fetch(route.url, ASK)).text()
+    expect(targetsOf(route)).toEqual([...Array<string>(7).fill('POST /answers/A?chat=1'), 'POST /answers/B?chat=1'])
+  })
+
+  test('repeats a request whose connection is silent', async () => {
+    const route = await startRoute(() => {}, WHOLE)
+    const clock = useFakeClock()
+    const opened = createRuns(route.url).fetch(route.url, ASK)
+    await until('the request', () => route.requests[0])
+    clock.advance(15_000 + ASK.body.length)
+    await until('the backoff', () => clock.timers.join() === '0')
+    clock.advance(0)
+    await (await opened).text()
+    expect(targetsOf(route)).toEqual(['POST /A', 'POST /A'])
+  })
+
+  test('only reads after a reload, rejoins once, and keeps the results of tools for one run', async () => {
+    const route = await startRoute(WHOLE)
+    const storage = createStorage()
+    const before = createRuns(route.url, {storage})
+    await before.rejoin(() => expect.unreachable())
+    expect((await before.fetch(route.url)).status).toBe(204)
+    await (await before.fetch(route.url, ASK)).text()
+    await before.once('call', () => 'first')
+
+    const after = createRuns(route.url, {storage})
+    const repeat = vi.fn(async () => (await after.fetch(route.url, ASK)).text())
+    await Promise.all([after.rejoin(repeat), after.rejoin(repeat)])
+    expect([repeat.mock.calls, after.saved()]).toEqual([[[{question: 1}]], {question: 1}])
+    expect(await after.once('call', () => 'second')).toBe('first')
+
+    await repeat()
+    expect(await after.once('call', () => 'third')).toBe('third')
+    expect(targetsOf(route)).toEqual(['POST /A', 'GET /A', 'POST /B'])
+  })
+
+  test('sends no request that it could not save, and keeps its last run', async () => {
+    const route = await startRoute(WHOLE, status(204))
+    const storage = createStorage()
+    const runs = createRuns(route.url, {storage})
+    await (await runs.fetch(route.url, ASK)).text()
+
+    vi.spyOn(storage, 'setItem').mockImplementation(() => expect.unreachable('full'))
+    await expect(runs.fetch(route.url, ASK)).rejects.toThrow('full')
+    await runs.stop()
+    expect(targetsOf(route)).toEqual(['POST /A', 'POST /A/stop'])
+  })
+
+  test("repeats a stop, with the request's headers, and reports its rejection", async () => {
+    const route = await startRoute(WHOLE, noResponse, status(204), status(401))
+    const runs = createRuns(route.url)
+    await (await runs.fetch(route.url, ASK)).text()
+    await runs.stop()
+    expect(targetsOf(route)).toEqual(['POST /A', 'POST /A/stop', 'POST /A/stop'])
+    expect(route.requests[2]?.request.headers.authorization).toBe('Bearer a')
+    await expect(runs.stop()).rejects.toThrow('stop-rejected: status 401')
   })
 })
 

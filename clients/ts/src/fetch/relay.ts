@@ -13,8 +13,25 @@ const EMPTY_BODIES_MAX = 3
 /** Passes text on. Returns a promise if the reader has to catch up first. */
 export type Write = (text: string) => Promise<void> | undefined
 
+/** The data of an `error` event. It is not validated. */
+interface ErrorReport {
+  readonly error?: {readonly code?: unknown} | null
+  readonly type?: unknown
+  readonly name?: unknown
+}
+
+export interface RelayOptions {
+  /** Whether to leave out the events' ids. */
+  readonly hidesIds?: boolean
+}
+
 /** Writes each event of a run once, over any number of connections, until the run has ended. */
-export async function relay(route: Route, firstBody: ReadableStream<Uint8Array>, write: Write): Promise<void> {
+export async function relay(
+  route: Route,
+  firstBody: ReadableStream<Uint8Array>,
+  write: Write,
+  {hidesIds}: RelayOptions,
+): Promise<void> {
   const deduplicator = createDeduplicator()
   /** Whether the route has promised to mark the end of the run. */
   let isEndMarked = false
@@ -34,18 +51,28 @@ export async function relay(route: Route, firstBody: ReadableStream<Uint8Array>,
 
       if (event.type !== 'error') {
         // The parser repeats the last id for an event that has none, which some readers would take for a duplicate.
-        const id = event.id === deduplicator.lastEventId() ? undefined : event.id
+        const id = hidesIds || event.id === deduplicator.lastEventId() ? undefined : event.id
         if (!isNew(event)) return
         hasEvent = true
         route.markProgress()
         text += encodeEvent({type: event.type === 'message' ? undefined : event.type, id, data: event.data})
-      } else if (isInterruption(event)) {
-        interruption = new Error(event.data)
-      } else {
-        // The comment makes Google's SDK throw, as in the response itself.
-        text += encodeEvent({type: event.type, data: event.data}) + COMMENT
-        hasEnded = true
+        return
       }
+
+      const {error, type, name} = reportOf(event)
+      if (error?.code === INTERRUPTED) {
+        interruption = new Error(event.data)
+        return
+      }
+
+      text += encodeEvent({type: event.type, data: event.data})
+      // If `response` doesn't know the reader's protocol, it repeats the error without the fields for AG-UI. That event
+      // is written here, since a cut connection could lose it.
+      const isFirstOfTwo = error && type === 'RUN_ERROR' && name && (isEndMarked || !hasEvent)
+      if (isFirstOfTwo) text += encodeEvent({type: event.type, data: JSON.stringify({error})})
+      // The comment makes Google's SDK throw, as in the response itself.
+      text += COMMENT
+      hasEnded = true
     }
     const onLine = (line: string): void => {
       isEndMarked ||= line === BEGIN_LINE
@@ -86,10 +113,10 @@ async function* chunksOf(body: ReadableStream<Uint8Array>): AsyncGenerator<Uint8
   }
 }
 
-function isInterruption({data}: StreamEvent): boolean {
+function reportOf({data}: StreamEvent): ErrorReport {
   try {
-    return JSON.parse(data).error.code === INTERRUPTED
+    return Object(JSON.parse(data)) as ErrorReport
   } catch {
-    return false
+    return {}
   }
 }

@@ -1,15 +1,21 @@
-import {systemClock} from '../clock.js'
+import {stopwatch, systemClock} from '../clock.js'
 import {ReplError, UnavailableError} from '../error.js'
 import {onAbort, sleep, throwIfAborted, within} from '../signal.js'
 
 /** A connection counts as dead after three missed heartbeats of `response`. */
-const SILENCE_MS_MAX = 15_000
+export const SILENCE_MS_MAX = 15_000
 
 /** How many attempts in a row may bring no new event. With their backoff, they take about four minutes. */
 const FAILURES_MAX = 100
 
 /** A status above 500 may be the application's own answer to the first request, so it gets fewer attempts. */
 const FIRST_STATUS_FAILURES_MAX = 3
+
+/**
+ * How long after its first attempt a request may be repeated. A device that wakes from sleep must not repeat it after
+ * the route has forgotten the run.
+ */
+const REPEAT_MS_MAX = 10 * 60_000
 
 const BACKOFF_MS_MIN = 500
 const BACKOFF_MS_MAX = 5_000
@@ -33,18 +39,32 @@ export interface Route {
   markProgress(): void
 }
 
+/** How the first request is repeated. */
+export interface RouteOptions {
+  /** How long an attempt waits for a response. Default: no limit, since a slow upload looks like a dead connection. */
+  readonly responseMsMax?: number
+  /** After how many failures a status above 500 is returned to the caller. */
+  readonly statusFailuresMax?: number
+}
+
 /** @param signal Closes the current connection, and prevents further requests. */
-export function createRoute(request: Request, init: RequestInit | undefined, signal: AbortSignal): Route {
+export function createRoute(
+  request: Request,
+  init: RequestInit | undefined,
+  signal: AbortSignal,
+  {responseMsMax, statusFailuresMax = FIRST_STATUS_FAILURES_MAX}: RouteOptions,
+): Route {
   let connection = new AbortController()
   let failures = 0
   onAbort(signal, (reason) => connection.abort(reason))
 
+  const unreachable = (failure: unknown): UnavailableError =>
+    new UnavailableError('unreachable', `${request.url}: ${(failure as Error).message}`, failure)
+
   const backOff = async (failure: unknown): Promise<void> => {
     connection.abort()
     throwIfAborted(signal)
-    if (++failures >= FAILURES_MAX) {
-      throw new UnavailableError('unreachable', `${request.url}: ${(failure as Error).message}`, failure)
-    }
+    if (++failures >= FAILURES_MAX) throw unreachable(failure)
 
     await sleep(systemClock, systemClock.random() * Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX), signal)
     throwIfAborted(signal)
@@ -68,14 +88,16 @@ export function createRoute(request: Request, init: RequestInit | undefined, sig
 
   return {
     async start() {
+      const ageMs = stopwatch(systemClock)
       for (;;) {
         try {
-          // This request has no timeout, because `fetch` doesn't tell a slow upload from a dead connection.
-          const response = await fetch(request.clone(), {signal: connection.signal})
-          if (!isTemporary(response) || failures >= FIRST_STATUS_FAILURES_MAX) return response
+          const sent = fetch(request.clone(), {signal: connection.signal})
+          const response = await (responseMsMax ? unlessSilent(sent, responseMsMax) : sent)
+          if (!isTemporary(response) || failures >= statusFailuresMax) return response
           throw new Error(`status ${response.status}`)
         } catch (error) {
           await backOff(error)
+          if (request.method !== 'GET' && ageMs() > REPEAT_MS_MAX) throw unreachable(error)
         }
       }
     },
@@ -103,8 +125,8 @@ export function eventsOf({status, headers, body}: Response): ReadableStream<Uint
 }
 
 /** Settles like `promise`, or rejects if the connection stays silent for too long. */
-export function unlessSilent<T>(promise: Promise<T>): Promise<T> {
-  return within(systemClock, SILENCE_MS_MAX, promise, new UnavailableError('stalled', 'the connection fell silent'))
+export function unlessSilent<T>(promise: Promise<T>, ms = SILENCE_MS_MAX): Promise<T> {
+  return within(systemClock, ms, promise, new UnavailableError('stalled', 'the connection fell silent'))
 }
 
 /** Proxies respond with these statuses while they can't reach the application. */

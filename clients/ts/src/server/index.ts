@@ -1,6 +1,7 @@
 export {getMembers, isOnline} from './members.js'
 export {deletePolicy, listPolicies, setPolicy, type Policy, type PolicySettings} from './policies.js'
 export {lift, revoke, type RevokedTokens} from './revocations.js'
+export {runOf, type Run, type RunOptions, type RunSource} from './run.js'
 export {signToken, type Patterns, type Rights, type TokenOptions} from './sign-token.js'
 export type {SigningAlgorithm} from './signing-key.js'
 export {topicName, type Id, type Joined, type Level} from './topic-name.js'

@@ -1,0 +1,103 @@
+import type {Client} from '../client.js'
+import {ReplError} from '../error.js'
+import {contextOf} from '../internals.js'
+import {pipe} from '../pipe.js'
+import {response, untilEnded, type ResponseOptions} from '../response.js'
+import {topicName, type Id} from './topic-name.js'
+
+/**
+ * Calls the model or the agent, and returns a source for `pipe`. The signal aborts when the run stops or ends.
+ */
+export type RunSource = (
+  signal: AbortSignal,
+) => Response | AsyncIterable<unknown> | Promise<Response | AsyncIterable<unknown>>
+
+/** Options of {@link runOf}. */
+export interface RunOptions {
+  /** The first level of the topics' names. Default `answers`. */
+  readonly prefix?: string | undefined
+}
+
+/** One run of a model or an agent. Any instance of the application can start, read or stop it. */
+export interface Run {
+  /** The topic that has the run's events. */
+  readonly topic: string
+  /**
+   * Pipes the source to the topic in the background, unless the run was already started or stopped. Resolves as soon as
+   * that is decided. `finished` resolves when this call's work is done, for a serverless host's `waitUntil`. If the run
+   * fails, its readers get the error, and it is logged with `console.error`.
+   */
+  start(source: RunSource): Promise<{readonly finished: Promise<void>}>
+  /** Reads the run with {@link response}. Reading never starts a run. */
+  response(options?: ResponseOptions): Promise<Response>
+  /**
+   * Ends the run without an error, and aborts its source. It does nothing if the run has ended.
+   *
+   * @param lastEvent An event that tells the readers of the stop. Default: none.
+   */
+  stop(lastEvent?: unknown): Promise<void>
+}
+
+/**
+ * Returns the run of a user that has this id. Each pair of user and id has topics of its own, one level below
+ * `answers:`, so an id from a request can't select another user's run.
+ *
+ * @throws {TypeError} The user or the id is not a non-empty string, a safe integer or a `bigint`.
+ * @throws {RangeError} The two are too long for a topic's name.
+ */
+export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, {prefix = 'answers'}: RunOptions = {}): Run {
+  const context = contextOf(client)
+  if (!context) throw new TypeError('runOf needs a client of createClient')
+
+  // The outer call escapes the colons of the inner name, which becomes a single level.
+  const topic: string = topicName(prefix, topicName(user, id))
+  const claimTopic: string = topicName(prefix, topicName(user, id, 'claim'))
+  const untyped = client as Client
+
+  /** Returns whether this call has ended the topic. Only one call can. */
+  const end = (name: string, value: unknown): Promise<boolean> =>
+    untyped.publish(name, value, {end: true}).then(
+      () => true,
+      (error: unknown) => (error instanceof ReplError && error.code === 'topic-ended' ? false : Promise.reject(error)),
+    )
+
+  const write = async (source: RunSource): Promise<void> => {
+    const stop = new AbortController()
+    const {signal} = stop
+    // `pipe` notices a stop only at its next chunk, which a tool call may delay. It still does if the watch fails.
+    untilEnded(context, topic, signal).then(
+      () => stop.abort(),
+      () => {},
+    )
+
+    try {
+      await pipe(untyped, topic, open(source, signal), {signal})
+    } catch (error) {
+      if (!signal.aborted) console.error(`repl: the run ${topic} has failed:`, error)
+    } finally {
+      stop.abort()
+    }
+  }
+
+  return {
+    topic,
+    async start(source) {
+      const isFirst = await end(claimTopic, null)
+      return {finished: isFirst ? write(source) : Promise.resolve()}
+    },
+    response: (options) => response(client, topic, options),
+    async stop(lastEvent = null) {
+      // The claim keeps a delayed request from starting the run.
+      await Promise.all([end(claimTopic, null), end(topic, lastEvent)])
+    },
+  }
+}
+
+/** Turns an exception into a source that fails, so that the readers get it too. */
+function open(source: RunSource, signal: AbortSignal): ReturnType<RunSource> {
+  try {
+    return source(signal)
+  } catch (error) {
+    return Promise.reject(error)
+  }
+}
