@@ -7,6 +7,7 @@ from ._messages import Acknowledgement, Deleted, Ended, Event, Gap, Message, New
 from ._pipe import PipeResult
 from ._policies import Policy, PolicySettings, Retention
 from ._response import Response
+from ._run import Run
 from ._token import sign_token
 from ._topic_name import topic_name
 from ._webhook import WebhookBody, WebhookGap, WebhookMessage
@@ -30,6 +31,7 @@ __all__ = [
     "ReplError",
     "Response",
     "Retention",
+    "Run",
     "UnavailableError",
     "WebhookBody",
     "WebhookGap",

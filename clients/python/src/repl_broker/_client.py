@@ -16,6 +16,7 @@ from ._publish import PATIENCE
 from ._queues import Queues
 from ._response import Response, respond
 from ._revocations import lift, revoke
+from ._run import Run, RunTasks
 from ._session import Session
 from ._subscribe import Subscription
 from ._topic_name import Id
@@ -274,6 +275,7 @@ class AsyncClient:
         self._io = AsyncIO(http, close_http=close_http)
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
+        self._runs = RunTasks()
 
     async def publish(
         self,
@@ -323,6 +325,18 @@ class AsyncClient:
         """The async version of `Client.response`."""
         return await respond(self._session, topic, after, patience)
 
+    def run_of(self, user: Id, id: Id, *, prefix: str = "answers") -> Run:
+        """Returns the run of a model or an agent that belongs to a user, and has this id.
+
+        Each pair of user and id has topics of its own, one level below `prefix`, so an id from a request can't select
+        another user's run.
+
+        Raises:
+            TypeError: The user or the id is not a non-empty string, an integer or a UUID.
+            ValueError: The two are too long for a topic's name.
+        """
+        return Run(self._session, self._queues, self._runs, prefix, user, id)
+
     async def revoke(
         self,
         *,
@@ -361,9 +375,12 @@ class AsyncClient:
         return await is_online(self._session, user, patience)
 
     async def aclose(self) -> None:
-        """The async version of `Client.close`."""
-        self._io.closing.close()
-        await self._io.finish(self._io.pools.close)
+        """The async version of `Client.close`. It first waits for the runs that `run_of(…).start` has started."""
+        try:
+            await self._runs.join()
+        finally:
+            self._io.closing.close()
+            await self._io.finish(self._io.pools.close)
 
     async def __aenter__(self) -> Self:
         return self

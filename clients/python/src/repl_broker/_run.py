@@ -1,0 +1,118 @@
+"""Starts, reads and stops the runs of a model or an agent. The TypeScript client uses the same topics."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing, suppress
+from math import inf
+from typing import TypeVar
+
+from ._errors import RefusedError, ReplError
+from ._format import Format
+from ._messages import NewMessage
+from ._pipe import PIPE_PATIENCE, pipe
+from ._publish import PATIENCE
+from ._queues import Queues
+from ._relay import Relay
+from ._response import Response, respond
+from ._session import Session, log
+from ._topic_name import Id, topic_name
+
+T = TypeVar("T")
+
+
+class RunTasks:
+    """The tasks of a client's runs, which outlive the requests that have started them."""
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[object]] = set()
+
+    def start(self, work: Coroutine[object, None, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def join(self) -> None:
+        """Waits for the tasks of the current event loop."""
+        while tasks := [task for task in self._tasks.copy() if task.get_loop() is asyncio.get_running_loop()]:
+            await asyncio.wait(tasks)
+
+
+class Run:
+    """The result of `AsyncClient.run_of`. Any instance of the application can start, read or stop the run."""
+
+    def __init__(self, session: Session, queues: Queues, tasks: RunTasks, prefix: str, user: Id, id: Id) -> None:
+        self._session = session
+        self._queues = queues
+        self._tasks = tasks
+        # The outer call escapes the colons of the inner name, which becomes a single level.
+        self._claim_topic = topic_name(prefix, topic_name(user, id, "claim"))
+        self.topic = topic_name(prefix, topic_name(user, id))
+        """The topic that has the run's events."""
+
+    async def start(self, source: Callable[[], object], *, sse: bool = False) -> None:
+        """Pipes `source()` to the topic in the background, unless the run was already started or stopped.
+
+        The call returns as soon as that is decided. If the run fails, its readers get the error, and it is logged.
+
+        Args:
+            source: Calls the model or the agent, and returns a source for `pipe`. A stop cancels it.
+            sse: As for `pipe`.
+        """
+        # A server may cancel the request while it claims the run. Nobody else could start the run then.
+        await asyncio.shield(self._tasks.start(self._start(source, sse=sse)))
+
+    async def response(
+        self, *, after: str | None = None, patience: float = PATIENCE
+    ) -> Response[AsyncGenerator[bytes, None]]:
+        """Reads the run, like `AsyncClient.response`. Reading never starts a run."""
+        return await respond(self._session, self.topic, after, patience)
+
+    async def stop(self, last_event: object = None) -> None:
+        """Ends the run without an error, and cancels its source. It does nothing if the run has ended.
+
+        Args:
+            last_event: An event that tells the readers of the stop. Default: none.
+        """
+        # The claim keeps a delayed request from starting the run.
+        await self._end(self._claim_topic, None)
+        await self._end(self.topic, last_event)
+
+    async def _start(self, source: Callable[[], object], *, sse: bool) -> None:
+        if await self._end(self._claim_topic, None):
+            writer = self._tasks.start(self._write(source, sse=sse))
+            watcher = self._tasks.start(self._cancel_at_end(writer))
+            writer.add_done_callback(lambda _: watcher.cancel())
+
+    async def _write(self, source: Callable[[], object], *, sse: bool) -> None:
+        try:
+            await pipe(self._session, self.topic, _open(source), PIPE_PATIENCE, append=False, sse=sse)
+        except Exception:  # noqa: BLE001 (no caller is left to raise it to)
+            log.exception("the run %r has failed", self.topic)
+
+    async def _cancel_at_end(self, writer: asyncio.Task[None]) -> None:
+        """`pipe` notices a stop only at its next chunk, which a tool call may delay. It still does if this fails."""
+        relay = Relay(self._session, self.topic, None, inf, Format(is_resumed=False))
+        with suppress(ReplError):
+            async with aclosing(relay.texts()) as texts:
+                async for _ in texts:
+                    # A library may swallow the cancellation of this task.
+                    if writer.done():
+                        return
+            writer.cancel()
+
+    async def _end(self, topic: str, value: object) -> bool:
+        """Returns whether this call has ended the topic. Only one call can."""
+        try:
+            await self._queues.publish(topic, [NewMessage(value, end=True)], PATIENCE)
+        except RefusedError as error:
+            if error.code != "topic-ended":
+                raise
+            return False
+        return True
+
+
+async def _open(source: Callable[[], object]) -> object:
+    """Calls `source` within `pipe`, so that the readers get its exception too."""
+    opened = source()
+    return await opened if isinstance(opened, Coroutine) else opened
