@@ -1,166 +1,234 @@
-// Runs the clients of four agent frameworks against a TypeScript and a Python backend, under faults.
+// Holds a conversation with four agent frameworks, directly and through the guide's recipes, and compares the two.
 import assert from 'node:assert/strict'
-import {randomUUID} from 'node:crypto'
+import {once} from 'node:events'
 import test from 'node:test'
 
-import {Balancer} from '../browser/support/balancer.js'
-import {freePorts, leaderOf, startCluster} from '../browser/support/broker.js'
-import {Document} from '../browser/support/document.js'
-import {until, untilEqual} from '../browser/support/until.js'
-import {loadFrameworks} from './support/agents.js'
-import {LINK_CLIENT, PYTHON_CLIENT} from './support/packages.js'
-import {Provider} from './support/provider.js'
-import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
+import {leaderOf} from '../browser/support/broker.js'
+import {skip as noBrowser} from '../browser/support/page.js'
+import {until} from '../browser/support/until.js'
+import {startAgents} from './support/agents.js'
+import {Chat} from './support/chat.js'
+import {TIMEOUT_MS as timeout} from './support/workspace.js'
 
-const {CORE_ONLY, NO_PACKAGES, NO_SDKS, SDKS_VENV} = process.env
+const {CORE_ONLY, NO_PACKAGES, NO_SDKS} = process.env
 
-const GUIDE = Document.of('docs/answers.md')
-const {policy} = GUIDE.codeBlocks('Set a policy', 'sh', 'policy')
-const AGENTS = GUIDE.codeBlocks('Agent frameworks', 'sh', 'server', 'clients')
-
-/** The command that starts each backend on a port. */
-const BACKENDS = {
-  TypeScript: (port) => `node server.mjs ${port}`,
-  Python: (port) => `uvicorn server:app --port ${port}`,
-}
-
-/**
- * Each fault strikes the runs of all frameworks at once, after their pages have shown the first words. A run without an
- * expected `error` must go on to its exact text.
- */
-const FAULTS = [
-  {
-    name: 'a cut connection',
-    isCore: true,
-    strike({network}) {
-      network.goOffline()
-      network.goOnline()
-    },
-  },
-  {
-    name: 'a reload',
-    async strike({runs, nodes}) {
-      for (const {view} of runs) view.leave()
-      await untilEqual("the backend's streams", () => countStreams(nodes), 0)
-      for (const run of runs) run.view = run.framework.join(run.url)
-    },
-  },
-  {
-    name: 'a killed leader',
-    async strike({runs, nodes}) {
-      const leader = await until('a leader', () => leaderOf(nodes))
-      await leader.kill()
-      for (const {answer} of runs) answer.say(10)
-      await untilShown(runs)
-      await leader.run()
-    },
-  },
-  {
-    name: 'a dead writer',
-    isCore: true,
-    hasOwnWriter: true,
-    error: /^The writer fell silent/,
-    async strike({runs, network, writer, run}) {
-      await writer.close()
-      // The error then comes in a resumed response, which has no event that shows the protocol.
-      network.goOffline()
-      network.goOnline()
-      await run(runs.map(({id}) => `repl topic set answers:${id} --end-after 1s\n`).join('')).waitForSuccess()
-    },
-  },
-  {
-    name: 'a failing source',
-    error: /^(terminated|.*peer closed connection)/,
-    strike: ({runs}) => runs.forEach(({answer}) => answer.cut()),
-  },
-  {
-    name: 'an error that the agent reports',
-    error: /Overloaded/,
-    strike: ({runs}) => runs.forEach(({answer}) => answer.fail('Overloaded')),
-  },
+/** Each step lasts until the model's answer with that number has ended. The first word of a question selects tools. */
+const CONVERSATION = [
+  {question: 'Weather', answer: 2},
+  {question: 'Pay', answer: 3, asksApproval: true},
+  {action: ['approve', true], answer: 4},
+  {question: 'City', answer: 6},
+  {question: 'Pay', answer: 7, asksApproval: true},
+  {action: ['approve', false], answer: 8},
+  {question: 'Both', answer: 10},
+  {question: 'Thanks', answer: 11},
+  {action: ['regenerate'], answer: 12},
 ]
 
-test('the clients of agent frameworks', {skip: NO_PACKAGES || NO_SDKS, timeout}, async (t) => {
-  const setup = await setUp(t)
-  for (const [name, command] of Object.entries(BACKENDS)) {
-    const serve = async () => {
-      const port = await freePorts()
-      const url = `http://127.0.0.1:${port}`
-      const terminal = setup.run(command(port))
-      await terminal.waitForOutput(url)
-      return {port, url, close: () => terminal.close()}
-    }
-    const network = await Balancer.start(t, [await serve()])
+const OFFLINE_MS = 30_000
 
-    for (const fault of FAULTS.filter(({isCore}) => isCore || !CORE_ONLY)) {
-      await t.test(`with ${name} and ${fault.name}`, async (t) => {
-        const writer = fault.hasOwnWriter ? await serve() : undefined
-        await checkFault(t, fault, {...setup, network, writer})
+/** Faults of one page. Each strikes at every point of the conversation, unless it takes so long that it names some. */
+const PAGE_FAULTS = [
+  {name: 'cut connections', isCore: true, strike: cut},
+  {name: 'reloads', strike: ({page}) => page.reload()},
+  {name: 'silent connections', points: ['after answer 3', 'within answer 6'], strike: ({network}) => network.fallSilent()},
+  {name: '30 s offline', points: ['within pay'], strike: goOffline},
+]
+
+test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, timeout}, async (t) => {
+  const {frameworks, model, nodes, run} = await startAgents(t)
+  const open = (t, {backends, path}) => Chat.open(t, model, backends[0], path)
+  const firstBackends = [...new Set(frameworks.map(({backends}) => backends[0]))]
+
+  /** Runs a test for all frameworks at once. */
+  const testEach = (t, name, body) => t.test(name, {concurrency: true}, async (t) => {
+    await Promise.all(frameworks.map((framework) => t.test(framework.name, (t) => body(t, framework))))
+  })
+
+  const expected = new Map()
+  await testEach(t, 'has a direct counterpart, which calls each tool', async (t, framework) => {
+    const record = await converse(await Chat.open(t, model, framework.direct, framework.directPath))
+    assert.deepEqual(new Set(record.toolCalls), new Set(['askCity', 'pay', 'weather']))
+    assert.equal(record.requests.length, CONVERSATION.at(-1).answer)
+    expected.set(framework, record)
+  })
+
+  const compare = async (t, framework, strike, points) => {
+    const chat = await open(t, framework)
+    const struck = []
+    chat.onPoint = async (point) => {
+      if (points && !points.includes(point)) return
+      struck.push(point)
+      await untilFirstWords(chat, point)
+      await strike(chat, point)
+    }
+    assert.deepEqual(await converse(chat), expected.get(framework))
+    if (points) assert.deepEqual(struck, points)
+  }
+
+  await t.test('is the same', {concurrency: true}, async (t) => {
+    const faults = PAGE_FAULTS.filter(({isCore}) => isCore || !CORE_ONLY)
+    await Promise.all(faults.map(({name, strike, points}) =>
+      testEach(t, `with ${name}`, (t, framework) => compare(t, framework, strike, points))))
+  })
+
+  if (!CORE_ONLY) {
+    let leader
+    const killLeader = barrier(frameworks.length, async () => {
+      await leader?.run()
+      leader = await until('a leader', () => leaderOf(nodes))
+      await leader.kill()
+    })
+    await testEach(t, 'is the same with killed leaders', (t, framework) =>
+      compare(t, framework, killLeader, ['after answer 3', 'within answer 6']))
+    await leader?.run()
+
+    const stopBackends = barrier(frameworks.length, () => Promise.all(firstBackends.map((backend) => backend.beginGracefulStop())))
+    await testEach(t, 'is the same if the backend of a run stops gracefully, while its reader is elsewhere', (t, framework) =>
+      compare(t, framework, (chat) => stopBackends(moveReader(chat, framework)), ['within pay']))
+    await Promise.all(firstBackends.map(({terminal}) => terminal.waitForExit()))
+    await Promise.all(firstBackends.map((backend) => backend.run()))
+
+    for (const point of ['before answer 1', 'within pay', 'within answer 2']) {
+      await testEach(t, `stops ${point} without an error, stays stopped after a reload, and answers the next question`, async (t, framework) => {
+        const chat = await open(t, framework)
+        const response = await payUpTo(chat, point)
+        const before = [chat.requests.length, chat.toolCalls.length, chat.posted.size]
+
+        // Only the broker can tell the first backend of the stop.
+        moveReader(chat, framework)
+        await Promise.all([once(response, 'close'), chat.act('stop')])
+        const isIdle = ({isBusy}) => !isBusy
+        await chat.untilShown('', isIdle)
+        await Promise.all([chat.page.waitForEvent('response', (reply) => reply.url().includes('/answers/')), chat.page.reload()])
+        await chat.untilShown(point === 'before answer 1' ? '' : 'begin 1.', isIdle)
+        assert.deepEqual([chat.requests.length, chat.toolCalls.length, chat.posted.size], before)
+
+        chat.onPoint = () => {}
+        await chat.ask('Thanks')
+        await chat.untilShown(`end ${before[0] + 1}.`, isIdle)
+        assert.equal(chat.toolCalls.length, before[1])
       })
     }
+
+    const failures = {
+      "the model's connection breaks": (response) => response.destroy(),
+      'the model reports an error': (response) => response.end('data: {"error": {"message": "Overloaded"}}\n\n'),
+    }
+    for (const [name, fail] of Object.entries(failures)) {
+      await testEach(t, `shows its text and an error if ${name}`, async (t, framework) => {
+        const chat = await open(t, framework)
+        fail(await payUpTo(chat, 'within answer 1'))
+        const {text} = await chat.until('an error', ({error}) => error)
+        assert.match(text, /begin 1\./)
+        assert.equal(chat.requests.length, 1)
+      })
+    }
+    await until("the log of LangGraph's failure", () => /the run 'answers:demo.*' has failed/.test(firstBackends.at(-1).terminal.output))
   }
+
+  await testEach(t, "can't be read or stopped by another user", async (t, framework) => {
+    const chat = await open(t, framework)
+    await payUpTo(chat, 'within answer 1')
+    const [url] = chat.posted
+    const headers = {User: 'eve'}
+    assert.equal((await fetch(`${url}/stop`, {method: 'POST', headers})).status, 204)
+    assert.doesNotMatch(await (await fetch(url, {headers})).text(), /Wörds/)
+
+    chat.proceed()
+    await chat.untilShown('end 1.')
+  })
+
+  const killBackends = barrier(frameworks.length, () => Promise.all(firstBackends.map(({terminal}) => terminal.close())))
+  await testEach(t, 'shows its text and an error if its writer dies', async (t, framework) => {
+    const chat = await open(t, framework)
+    await payUpTo(chat, 'within answer 1')
+    // The error then comes in a resumed response, which has no event that shows the protocol.
+    await killBackends(moveReader(chat, framework))
+    await run(`repl topic set '${topicOf(chat)}' --end-after 1s`).waitForSuccess()
+
+    const {text, error} = await chat.until('an error', ({error}) => error)
+    assert.match(text, /begin 1\./)
+    assert.match(error, /The writer fell silent/)
+  })
+
+  const forget = barrier(frameworks.length, () =>
+    run("repl topic delete --match 'answers:*'\nrepl policy set 'answers:*' --auto-create true --end-after 1s").waitForSuccess())
+  await testEach(t, 'shows an error and pays once if it is reloaded after the broker has forgotten it', async (t, framework) => {
+    const chat = await Chat.open(t, model, framework.backends[1], framework.path)
+    await payUpTo(chat, 'within answer 2')
+    chat.proceed()
+    await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+
+    await forget()
+    await chat.page.reload()
+    await chat.until('an error', ({error}) => error)
+    assert.deepEqual([chat.toolCalls, chat.requests.length, chat.posted.size], [['pay'], 2, 2])
+  })
 })
 
-async function checkFault(t, {strike, error}, scene) {
-  const {frameworks, provider} = scene
-  const callsBefore = provider.calls
-  const runs = []
-  t.after(() => runs.forEach(({view}) => view.leave()))
-  for (const framework of frameworks) runs.push(await startRun(framework, scene))
-  await untilShown(runs)
-
-  await strike({...scene, runs})
-  for (const {answer} of error ? [] : runs) {
-    answer.say(20)
-    answer.finish()
+/** Holds the whole conversation, and returns its record. */
+async function converse(chat) {
+  for (const {question, action, answer, asksApproval = false} of CONVERSATION) {
+    const untilEnd = () => chat.untilShown(`end ${answer}.`, (view) => !view.isBusy && view.asksApproval === asksApproval)
+    await (question ? chat.ask(question) : chat.act(...action))
+    await untilEnd()
+    await chat.reach(`after answer ${answer}`)
+    await untilEnd()
   }
+  return chat.record()
+}
 
-  for (const {framework, answer, view} of runs) {
-    await t.test(`${framework.name} shows the exact text${error ? ' so far, and the error' : ''}`, async () => {
-      await until('the end of the run', () => view.isOver)
-      assert.equal(view.text, answer.text)
-      assert.match(view.error ?? '', error ?? /^$/)
-    })
+/** Asks to pay, and approves that. Returns the response of the model or tool that then waits at a point for `chat.proceed`. */
+async function payUpTo(chat, point) {
+  let waiting
+  chat.onPoint = (reached, response) => reached === point && new Promise((resolve) => {
+    waiting = response
+    chat.proceed = resolve
+  })
+
+  await chat.ask('Pay')
+  if (!point.endsWith('answer 1')) {
+    await chat.untilShown('end 1.', ({asksApproval, isBusy}) => asksApproval && !isBusy)
+    await chat.act('approve', true)
   }
-  assert.equal(provider.calls - callsBefore, runs.length, 'one call of the model for each run')
+  await chat.untilShown('', () => waiting)
+  await untilFirstWords(chat, point)
+  return waiting
 }
 
-/** With a `writer`, that server gets the request first, and the page's request is a repetition. */
-async function startRun(framework, {provider, network, writer}) {
-  const id = randomUUID()
-  const url = `${network.url}/answers/${id}`
-  provider.format = framework.format
-  if (writer) await (await fetch(`${writer.url}/answers/${id}`, {method: 'POST', body: '{}'})).body.cancel()
-
-  const view = framework.start(url)
-  const answer = await provider.nextAnswer()
-  answer.say(20)
-  return {id, url, framework, view, answer}
+async function untilFirstWords(chat, point) {
+  const [, number] = /^within answer (\d+)/.exec(point) ?? []
+  if (number) await chat.untilShown(`begin ${number}.`)
 }
 
-function untilShown(runs) {
-  return untilEqual('the texts', () => runs.map(({view}) => view.text), runs.map(({answer}) => answer.text))
+function cut({network}) {
+  network.goOffline()
+  network.goOnline()
 }
 
-async function countStreams(nodes) {
-  const lists = await Promise.all(nodes.map((node) => node.get('/streams')))
-  return lists.flatMap(({streams}) => streams).length
+/** The agent goes on meanwhile. */
+function goOffline({network}) {
+  network.goOffline()
+  setTimeout(() => network.goOnline(), OFFLINE_MS)
 }
 
-/** Starts three nodes with the guide's policy and a provider, and writes the files of both backends and the clients. */
-async function setUp(t) {
-  const workspace = await Workspace.create(t)
-  const nodes = await startCluster(t)
-  const provider = await Provider.start(t)
-  // On a busy machine, a writer that waits for the test must not count as dead.
-  workspace.rename({7375: nodes[0].port, 7385: nodes[1].port, 7395: nodes[2].port, 'end-after 2m': 'end-after 30m'})
-  const exports = `export REPL_SERVER=${nodes[0].url} NODES='${nodes.map(({url}) => url).join(' ')}' \
-    AGENT_URL=${provider.url} PATH="${SDKS_VENV}/bin:$PATH" PYTHONPATH='${PYTHON_CLIENT}'\n`
-  const run = (commands) => workspace.runInTerminal(exports + commands)
+function moveReader(chat, {backends}) {
+  chat.network.forwardTo([backends[1]])
+  cut(chat)
+}
 
-  const backends = `npm install hono @hono/node-server\ncp "$PROJECTS"/agents/* .\n${AGENTS.server}`
-  const files = run(`${policy}${backends}${AGENTS.clients}${LINK_CLIENT}pwd`)
-  await files.waitForSuccess()
-  const directory = files.output.trim().split('\n').at(-1)
-  return {nodes, provider, run, frameworks: await loadFrameworks(await import(`${directory}/clients.mjs`))}
+/** The topic of a chat's first run. */
+function topicOf({posted: [url]}) {
+  return `answers:demo%3A${url.split('/').at(-1)}`
+}
+
+/** Returns a function whose calls wait for each other. Each time that there are `count` of them, it runs `action`. */
+function barrier(count, action) {
+  const waiting = []
+  return () => new Promise((resolve) => {
+    if (waiting.push(resolve) < count) return
+    const done = action()
+    for (const release of waiting.splice(0)) release(done)
+  })
 }

@@ -131,7 +131,7 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     const stopped = `${answer.text}(stopped)`
     await page.getByRole('button', {name: 'Stop'}).click()
     await shows(stopped, 'ready')
-    await until('the abort of the model', () => answer.isClosed || answer.say(1))
+    await until('the abort of the model', () => answer.isClosed)
     await page.reload()
     await shows(stopped, 'ready')
   })
@@ -165,12 +165,26 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     assert.deepEqual(await page.locator('.user').allTextContents(), ['Tell another'])
   })
 
+  await t.test('pays after Approve, but not after Deny, and continues the same answer', async () => {
+    for (const [name, result] of [['Approve', /^Paid\.$/], ['Deny', /denied/]]) {
+      const first = await ask()
+      first.callTool('pay', {euros: 5})
+      await page.getByRole('button', {name}).click()
+      const second = await provider.nextAnswer()
+      assert.match(second.request.messages.at(-1).content, result)
+      second.say(3)
+      second.finish()
+      await shows(first.text + second.text, 'ready')
+    }
+  })
+
   await t.test('repeats a question that was lost, and calls the model once if a question arrives twice', async () => {
     await injectFaults(page, '**/answers/*', networkError)
     const answer = await ask()
     const {calls} = provider
     const repeatQuestion = () => page.evaluate(async () => {
-      const response = await fetch(`/answers/${sessionStorage.answer}`, {method: 'POST', body: `{"messages": ${sessionStorage.chat}}`})
+      const {id, snapshot} = JSON.parse(sessionStorage['repl.run:/answers'])
+      const response = await fetch(`/answers/${id}`, {method: 'POST', body: snapshot})
       return response.status
     })
 
@@ -187,8 +201,8 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     await server.close()
     await serve()
     await shows(answer.text, 'streaming')
-    const id = await page.evaluate(() => sessionStorage.answer)
-    await run(`repl topic set answers:${id} --end-after 1s`).waitForSuccess()
+    const id = await page.evaluate(() => JSON.parse(sessionStorage['repl.run:/answers']).id)
+    await run(`repl topic set answers:demo%3A${id} --end-after 1s`).waitForSuccess()
     await shows(answer.text, 'error')
     await page.reload()
     await shows(answer.text, 'error')

@@ -12,6 +12,8 @@ import {TIMEOUT_MS as timeout} from './support/workspace.js'
 
 test('pipe takes what the streaming calls of the SDKs return', {skip: process.env.NO_PACKAGES, timeout}, async (t) => {
   const {createClient, pipe, response} = await import('../../clients/ts/dist/index.js')
+  const {resumingFetch} = await import('../../clients/ts/dist/fetch/index.js')
+  const {OpenAI: OpenAI7} = await import('openai7')
   const [{OpenAI}, {Anthropic}] = [await import('openai'), await import('@anthropic-ai/sdk')]
   const [{createUIMessageStream, jsonSchema, Output, streamText}, {createOpenAI}] = [await import('ai'), await import('@ai-sdk/openai')]
   const [node, provider] = [await Broker.start(t, '--auto-create'), await Provider.start(t)]
@@ -19,11 +21,13 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
   const stored = async (topic) => (await node.get(`/topics/${topic}/messages`)).messages
   const request = {model: 'mock', max_tokens: 9, messages: [], stream: true}
   const openai = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).chat.completions
+  const openai7 = (options) => new OpenAI7({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).chat.completions
   const responses = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).responses
   const anthropic = (options) => new Anthropic({apiKey: 'mock', baseURL: provider.url, ...options}).messages
   const model = createOpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`}).chat('mock')
   const readers = new Map([
     [openai, (fetch) => openai({fetch}).stream(request).finalContent()],
+    [openai7, (fetch) => openai7({fetch}).stream(request).finalContent()],
     [responses, async (fetch) => (await responses({fetch}).stream(request).finalResponse()).output_text],
     [anthropic, (fetch) => anthropic({fetch}).stream(request).finalText()],
   ])
@@ -94,6 +98,21 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
       assert.match(await (await response(client, `${sdk.name}:key`)).text(), /"message":"source-failed: the response has the status 401"/)
     })
   }
+
+  await t.test("behind resumingFetch, the AI SDK's Responses provider reports a topic that has failed before its first event", async (t) => {
+    await assert.rejects(pipe(client, 'early', Promise.reject(new Error('Overloaded'))))
+    const route = createServer(async (_, reply) => {
+      const {status, headers, body} = await response(client, 'early')
+      Readable.fromWeb(body).pipe(reply.writeHead(status, Object.fromEntries(headers)))
+    })
+    await once(route.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => route.close().closeAllConnections())
+
+    const sdk = createOpenAI({apiKey: 'mock', baseURL: `http://127.0.0.1:${route.address().port}`, fetch: resumingFetch})
+    const errors = []
+    await streamText({model: sdk.responses('mock'), prompt: 'Hello', maxRetries: 0, onError: ({error}) => errors.push(error)}).consumeStream()
+    assert.match(errors.map((error) => error.message ?? JSON.stringify(error)).join(), /Overloaded/)
+  })
 
   await t.test("the turns of Anthropic's tool runner are read, with the names of their events", async () => {
     const runner = new Anthropic({apiKey: 'mock', baseURL: provider.url}).beta.messages.toolRunner({...request, tools: []})

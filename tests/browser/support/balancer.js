@@ -9,11 +9,12 @@ export class Balancer {
   #server = createServer((client) => this.#forward(client))
   /** The port of the node behind each connection. */
   #connections = new Map()
+  #silencers = []
   #isOffline = false
 
   static async start(t, nodes) {
     const balancer = new Balancer()
-    balancer.#ports = nodes.map(({port}) => port)
+    balancer.forwardTo(nodes)
     balancer.#server.listen(0, '127.0.0.1')
     await once(balancer.#server, 'listening')
     balancer.url = `http://127.0.0.1:${balancer.#server.address().port}`
@@ -32,6 +33,16 @@ export class Balancer {
 
   goOnline() {
     this.#isOffline = false
+  }
+
+  /** The open connections carry nothing more, and neither end is told. New ones work. */
+  fallSilent() {
+    for (const silence of this.#silencers.splice(0)) silence()
+  }
+
+  /** Sends new connections to these nodes. */
+  forwardTo(nodes) {
+    this.#ports = nodes.map(({port}) => port)
   }
 
   /** Whether a client is connected to this node. */
@@ -56,8 +67,13 @@ export class Balancer {
         this.#connections.delete(client)
         node.destroy()
       })
-      node.once('close', () => client.destroy())
+      const closeClient = () => client.destroy()
+      node.once('close', closeClient)
       client.pipe(node).pipe(client)
+      this.#silencers.push(() => {
+        client.unpipe().resume()
+        node.unpipe().resume().off('close', closeClient)
+      })
       return
     }
     client.destroy()

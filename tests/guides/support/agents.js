@@ -1,126 +1,117 @@
-// The protocols and the unmodified clients of agent frameworks.
+// Installs and runs the guide's servers and pages for four agent frameworks, with the agents of projects/agents.
+import assert from 'node:assert/strict'
+import {mkdirSync, readFileSync, writeFileSync} from 'node:fs'
+import {connect} from 'node:net'
+import {join} from 'node:path'
 
-const RUN = {threadId: 'thread', runId: 'run'}
-const QUESTION = 'Tell a story'
+import {freePorts, startCluster} from '../../browser/support/broker.js'
+import {Document} from '../../browser/support/document.js'
+import {until} from '../../browser/support/until.js'
+import {Model} from './model.js'
+import {LINK_CLIENT, PYTHON_CLIENT} from './packages.js'
+import {Workspace} from './workspace.js'
 
-/**
- * What a page shows of a run, and how to leave that page.
- *
- * @typedef {{text: string, error?: string, isOver: boolean, leave: () => void}} View
- */
+const GUIDE = Document.of('docs/answers.md')
+const {policy} = GUIDE.codeBlocks('Set a policy', 'sh', 'policy')
+const CHAT = GUIDE.codeBlocks("The AI SDK's `useChat`", 'sh', 'install', 'server', 'page', 'serve')
+const AGENTS = GUIDE.codeBlocks('Agent frameworks', 'sh', 'server', 'clients')
 
-const AI_SDK_FORMAT = {
-  head: data({type: 'start', messageId: 'm'}, {type: 'start-step'}, {type: 'text-start', id: 't'}),
-  piece: (delta) => data({type: 'text-delta', id: 't', delta}),
-  tail: () => `${data({type: 'text-end', id: 't'}, {type: 'finish-step'}, {type: 'finish'})}data: [DONE]\n\n`,
-  error: (errorText) => `${data({type: 'error', errorText})}data: [DONE]\n\n`,
-}
+const PAGES = ['ai-sdk', 'tanstack', 'ag-ui', 'langgraph']
 
-const AG_UI_FORMAT = {
-  head: data({type: 'RUN_STARTED', ...RUN}, {type: 'TEXT_MESSAGE_START', messageId: 'm', role: 'assistant'}),
-  piece: (delta) => data({type: 'TEXT_MESSAGE_CONTENT', messageId: 'm', delta}),
-  tail: () => data({type: 'TEXT_MESSAGE_END', messageId: 'm'}, {type: 'RUN_FINISHED', ...RUN}),
-  error: (message) => data({type: 'RUN_ERROR', message}),
-}
+/** Starts three nodes with the guide's policy, the model, and two backends for each framework. */
+export async function startAgents(t) {
+  const [workspace, nodes, model] = await Promise.all([Workspace.create(t), startCluster(t), Model.start(t)])
+  // On a busy machine, a writer that waits for the test must not count as dead.
+  workspace.rename({7375: nodes[0].port, 7385: nodes[1].port, 7395: nodes[2].port, 'end-after 2m': 'end-after 30m'})
+  const python = `PATH="${process.env.SDKS_VENV}/bin:$PATH" PYTHONPATH='${PYTHON_CLIENT}'`
+  const run = (commands) => workspace.runInTerminal(`${model.exports}export REPL_SERVER=${nodes[0].url} ${python}\n${commands}`)
 
-const LANGGRAPH_FORMAT = {
-  head: `event: metadata\n${data({run_id: RUN.runId})}`,
-  piece: (content) => `event: messages\n${data([{type: 'AIMessageChunk', id: 'm', content}, {}])}`,
-  tail: () => `event: values\n${data({messages: []})}`,
-  error: (message) => `event: error\n${data({error: 'Error', message})}`,
-}
+  const packages = `${CHAT.install}npm install @tanstack/ai @tanstack/ai-openai\n${LINK_CLIENT}`
+  const page = CHAT.page.replace(/^npx esbuild .*\n/m, '')
+  const files = run(`${policy}${packages}${CHAT.server}${page}${AGENTS.server}${AGENTS.clients}cp -r "$PROJECTS"/agents/* .\npwd`)
+  await files.waitForSuccess()
+  const directory = files.output.trim().split('\n').at(-1)
+  adaptFiles(directory)
+  await bundlePages(directory)
 
-/**
- * Returns each framework with the `format` of its events, and functions that `start` a run and `join` it after a reload.
- *
- * @param clients The exports of the guide's clients.mjs.
- */
-export async function loadFrameworks({agUiAgent, tanStackConnection, langGraphRuns}) {
-  const {Chat} = await import('@ai-sdk/react')
-  const {ChatClient} = await import('@tanstack/ai-client')
-  const {DefaultChatTransport} = await import('ai')
-  const {resumingFetch} = await import('../../../clients/ts/dist/fetch/index.js')
+  const pagePort = new URL(workspace.pageUrl).port
+  const node = (file) => (port) => `sed -E 's/\\b(${pagePort}|80{3})\\b/${port}/g' ${file}.mjs >${port}.mjs\nexec node ${port}.mjs`
+  const uvicorn = (port) => `exec uvicorn backend:app --port ${port} --no-access-log`
+  const start = (command) => Backend.start(run, command)
+  const startTwo = (command) => Promise.all([start(command), start(command)])
+  const [direct, aiSdk, tanStack, fastApi] = await Promise.all([
+    start(node('direct')), startTwo(node('ai-sdk-server')), startTwo(node('tanstack-server')), startTwo(uvicorn),
+  ])
 
-  const aiSdk = (api, ask) => show(async (view, signal) => {
-    const transport = new DefaultChatTransport({api, fetch: resumingFetch, prepareReconnectToStreamRequest: () => ({api})})
-    const chat = new Chat({transport, onError: ({message}) => (view.error = message)})
-    chat['~registerMessagesCallback'](() => (view.text = textOf(chat.messages, 'text')))
-    signal.onabort = () => chat.stop()
-    await ask(chat)
-  })
-
-  const agUi = (url) => show(async (view, signal) => {
-    const agent = agUiAgent(url)
-    signal.onabort = () => agent.abortRun()
-    await agent.runAgent({}, {
-      onMessagesChanged: ({messages}) => void (view.text = messages.at(-1)?.content ?? ''),
-      onRunErrorEvent: ({event}) => void (view.error = event.message),
-    })
-  })
-
-  const startTanStack = (url) => show(async (view, signal) => {
-    const chat = new ChatClient({
-      threadId: RUN.threadId,
-      connection: tanStackConnection(url),
-      onMessagesChange: (messages) => (view.text = textOf(messages, 'content')),
-      onError: ({message}) => (view.error = message),
-    })
-    signal.onabort = () => chat.stop()
-    await chat.sendMessage(QUESTION)
-  })
-
-  const joinTanStack = (url) => show(async (view, signal) => {
-    for await (const event of tanStackConnection(url).joinRun(RUN.runId, signal)) {
-      if (event.type === 'TEXT_MESSAGE_CONTENT') view.text += event.delta
-      if (event.type === 'RUN_ERROR') view.error = event.message
-    }
-  })
-
-  const langGraph = (open) => show(async (view, signal) => {
-    for await (const {event, data} of open(signal)) {
-      if (event === 'messages') view.text += data[0].content
-      if (event === 'error') view.error = data.message
-    }
-  })
-
-  return [
-    {
-      name: 'the AI SDK',
-      format: AI_SDK_FORMAT,
-      start: (url) => aiSdk(url, (chat) => chat.sendMessage({text: QUESTION})),
-      join: (url) => aiSdk(url, (chat) => chat.resumeStream()),
-    },
-    {name: 'AG-UI', format: AG_UI_FORMAT, start: agUi, join: agUi},
-    {name: 'TanStack AI', format: AG_UI_FORMAT, start: startTanStack, join: joinTanStack},
-    {
-      name: 'LangGraph',
-      format: LANGGRAPH_FORMAT,
-      start: (url) => langGraph((signal) => langGraphRuns(url).stream(null, 'agent', {input: {}, signal})),
-      join: (url) => langGraph((signal) => langGraphRuns(url).joinStream(null, RUN.runId, {signal})),
-    },
+  const frameworks = [
+    {name: 'the AI SDK', backends: aiSdk, path: '/', direct, directPath: '/pages/ai-sdk.html?direct'},
+    {name: 'TanStack AI', backends: tanStack, path: '/', direct, directPath: '/pages/tanstack.html?direct'},
+    {name: 'Pydantic AI', backends: fastApi, path: '/pages/ag-ui.html', direct: fastApi[1], directPath: '/pages/ag-ui.html?direct'},
+    {name: 'LangGraph', backends: fastApi, path: '/pages/langgraph.html', direct: fastApi[1], directPath: '/pages/langgraph.html?direct'},
   ]
+  return {frameworks, model, nodes, run}
 }
 
-/**
- * Runs a client in the background. An exception is not how these clients report a failed run, so it is shown as such.
- *
- * @param {(view: View, signal: AbortSignal) => Promise<void>} read
- * @returns {View}
- */
-function show(read) {
-  const abort = new AbortController()
-  const view = {text: '', isOver: false, leave: () => abort.abort()}
-  read(view, abort.signal)
-    .catch((error) => (view.error = `the client threw ${error.stack}`))
-    .finally(() => (view.isOver = true))
-  return view
+/** Makes the changes that the guide leaves to its reader: the sign-in and the agent. */
+function adaptFiles(directory) {
+  const edit = (from, to, ...replacements) => {
+    let text = readFileSync(join(directory, from), 'utf8')
+    for (const [pattern, replacement] of replacements) {
+      assert.match(text, pattern)
+      text = text.replace(pattern, replacement)
+    }
+    writeFileSync(join(directory, to), text)
+  }
+
+  edit('server.py', 'server.py', [/"demo"(?= +# YOUR SIGN-IN)/, 'request.headers.get("User", "demo")'])
+  edit('server.mjs', 'server.mjs', [/'demo'(?= \/\/ YOUR SIGN-IN)/, "c.req.header('User') ?? 'demo'"])
+  edit('server.mjs', 'ai-sdk-server.mjs', [/from 'ai'/, "from './ai-sdk.mjs'"], [/path: 'page.js'/, "path: 'public/page.js'"])
+  edit('server.mjs', 'tanstack-server.mjs',
+    [/^async function runAgent[^]*?^}/m, "import {runAgent} from './tanstack.mjs'"],
+    [/run\.stop\(.*\)/, 'run.stop()'],
+    [/path: 'page.js'/, "path: 'public/tanstack.js'"])
+  edit('page.jsx', 'pages/page.jsx', [/from '@ai-sdk\/react'/, "from './ai-sdk-react.js'"])
 }
 
-function textOf(messages, field) {
-  const answers = messages.filter(({role}) => role === 'assistant')
-  return answers.flatMap(({parts}) => parts.map((part) => part[field] ?? '')).join('')
+async function bundlePages(directory) {
+  const {build} = await import('esbuild')
+  const entryPoints = ['pages/page.jsx', ...PAGES.map((name) => `pages/${name}.js`)]
+  mkdirSync(join(directory, 'public'))
+  await build({absWorkingDir: directory, entryPoints, outdir: 'public', bundle: true, minify: true, format: 'esm', jsx: 'automatic'})
+  for (const name of PAGES) {
+    writeFileSync(join(directory, `public/${name}.html`), `<!doctype html><main></main><script type="module" src="${name}.js"></script>`)
+  }
 }
 
-function data(...values) {
-  return values.map((value) => `data: ${JSON.stringify(value)}\n\n`).join('')
+/** An instance of an application. It keeps its port when it restarts. */
+class Backend {
+  port = 0
+  terminal
+  #run
+
+  static async start(run, command) {
+    const backend = new Backend()
+    backend.port = await freePorts()
+    backend.#run = () => run(command(backend.port))
+    await backend.run()
+    return backend
+  }
+
+  get url() {
+    return `http://127.0.0.1:${this.port}`
+  }
+
+  async run() {
+    this.terminal = this.#run()
+    await this.terminal.waitForOutput(this.url)
+  }
+
+  /** Sends SIGTERM, and waits until the port is closed. */
+  async beginGracefulStop() {
+    this.terminal.terminate()
+    await until('a closed port', () => new Promise((resolve) => {
+      const socket = connect(this.port, '127.0.0.1').on('error', () => resolve(true))
+      socket.on('connect', () => resolve(!socket.destroy()))
+    }))
+  }
 }

@@ -1,5 +1,6 @@
 import {once} from 'node:events'
 import {createServer} from 'node:http'
+import {text} from 'node:stream/consumers'
 
 import {until} from '../../browser/support/until.js'
 
@@ -56,8 +57,6 @@ export class Provider {
   exports = ''
   url = ''
   calls = 0
-  /** The format of the next answers, in place of the one that a request's path selects. */
-  format
   /** @type {Answer[]} */
   #asked = []
 
@@ -66,7 +65,8 @@ export class Provider {
     const provider = new Provider()
     const server = createServer((request, response) => {
       provider.calls++
-      request.resume().on('end', () => provider.#asked.push(new Answer(response, provider.format ?? FORMATS[request.url.split('?')[0]])))
+      const format = FORMATS[request.url.split('?')[0]]
+      text(request).then((body) => provider.#asked.push(new Answer(body, response, format)), () => {})
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => server.close().closeAllConnections())
@@ -87,13 +87,19 @@ class Answer {
   text = ''
   isClosed = false
   #words = 0
+  #body
   #response
   #format
 
-  constructor(response, format) {
+  constructor(body, response, format) {
+    this.#body = body
     this.#response = response.on('close', () => (this.isClosed = true))
     this.#format = format
     response.writeHead(200, {'Content-Type': 'text/event-stream'}).write(format.head)
+  }
+
+  get request() {
+    return JSON.parse(this.#body)
   }
 
   /** Sends numbered words, each as an event. */
@@ -107,6 +113,12 @@ class Answer {
 
   finish() {
     this.#response.end(this.#format.tail(this.text))
+  }
+
+  /** Ends a response of OpenAI's chat with the call of a tool. */
+  callTool(name, input) {
+    const call = {index: 0, id: 'call_1', type: 'function', function: {name, arguments: JSON.stringify(input)}}
+    this.#response.end(`${chunk({tool_calls: [call]})}${chunk({}, 'tool_calls')}data: [DONE]\n\n`)
   }
 
   /** Ends the response with an error, in its format's form, or in one that the other SDKs know. */

@@ -54,6 +54,15 @@ export class Terminal {
     await this.#exitCode
   }
 
+  /** Sends SIGTERM to a program that `exec` has started. */
+  terminate() {
+    this.#process.kill('SIGTERM')
+  }
+
+  async waitForExit() {
+    await this.#exitCode
+  }
+
   async close() {
     this.#process.stdin.destroy()
     await this.#exitCode
