@@ -87,10 +87,14 @@ impl Cut {
 
     /// Whether the first of `events` belongs to a run of AG-UI. Returns `None` if there are only comments.
     pub(crate) fn is_ag_ui(events: &[u8]) -> Option<bool> {
-        let data = events.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"data: "))?;
+        events.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"data: ")).map(Self::is_ag_ui_data)
+    }
+
+    /// Whether `data` is that of an event of AG-UI.
+    pub(crate) fn is_ag_ui_data(data: &[u8]) -> bool {
         let event: Value = serde_json::from_slice(data).unwrap_or_default();
         let kind = event.get("type").and_then(Value::as_str).unwrap_or_default();
-        Some(AG_UI_PREFIXES.iter().any(|prefix| kind.starts_with(prefix)))
+        AG_UI_PREFIXES.iter().any(|prefix| kind.starts_with(prefix))
     }
 
     /// Adds AG-UI's `type` to the error event with which `events` end. Returns `None` if that error isn't final.

@@ -218,12 +218,14 @@ pub(crate) async fn stream_one_topic(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
 
+    let is_resumed = matches!(request.start, Start::Cursor(_));
     let mut opened = app.admit_and_open_stream(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
         // Confirm that the topic is missing before sending a 404: this node may lag behind, and an `EventSource` never
         // retries after a 404.
         match app.node.has_topic(&topic).await {
+            Some(true) if is_resumed => stream.detect_ag_ui_from_history(&topic).await,
             Some(true) => {}
             Some(false) if app.node.has_topic_ended_and_expired(&topic) => {
                 return Err(Problem::topic_ended_and_expired());

@@ -11,6 +11,7 @@ use crate::broker::frame::{self, Control};
 use crate::broker::{Chunk, Cut};
 use crate::diagnosis::EndReason;
 use crate::domain::TopicName;
+use crate::node::history::HistoryQuery;
 
 /// The longest time between heartbeats on a raw stream. Its readers are generic HTTP clients, which may time out soon:
 /// httpx does after 5 s of silence.
@@ -23,7 +24,7 @@ pub(super) struct RawStreamState {
     topic_creation_deadline: Option<Instant>,
     /// The event that is being reassembled from its parts. It is sent before anything that is queued.
     pub(super) reassembly: Option<Reassembly>,
-    /// Whether the stream is a run of AG-UI, once its first event has shown that.
+    /// Whether the stream is a run of AG-UI, once its first event or the topic's oldest has shown that.
     is_ag_ui: Option<bool>,
     /// Whether the stream has sent its last chunk.
     pub(super) has_sent_last_chunk: bool,
@@ -65,6 +66,16 @@ impl Stream {
         let seconds = self.node.topic_end_settings(topic).after_seconds;
         raw.topic_creation_deadline = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
         self.reset_timer();
+    }
+
+    /// Recognizes a run of AG-UI by the topic's oldest message. A resumed stream may have no event before its error.
+    pub(crate) async fn detect_ag_ui_from_history(&mut self, topic: &TopicName) {
+        let Kind::Raw(raw) = &mut self.kind else { return };
+        let oldest = HistoryQuery { after: None, before: None, limit: 1, reverse: false };
+        let Ok(page) = self.node.history(topic, oldest).await else { return };
+        if page.messages.iter().any(|message| Cut::is_ag_ui_data(frame::unquoted(message.value.as_str()).as_bytes())) {
+            raw.is_ag_ui = Some(true);
+        }
     }
 
     pub(super) fn topic_creation_deadline(&self) -> Option<Instant> {

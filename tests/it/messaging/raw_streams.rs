@@ -77,6 +77,10 @@ async fn a_raw_stream_that_cannot_be_completed_ends_with_an_error_event_that_nam
     for (topic, has_run_error) in [("failed", false), ("run", true)] {
         let text = cluster.open_raw(topic, "").await.text().await.expect("a body");
         assert_eq!(text.contains(r#""type":"RUN_ERROR""#), has_run_error, "{text}");
+
+        let last_id = text.lines().find_map(|line| line.strip_prefix("id: ")).expect("an id");
+        let resumed = cluster.open_raw(topic, &format!("&after={last_id}")).await.text().await.expect("a body");
+        assert_eq!(resumed.contains(r#""type":"RUN_ERROR""#), has_run_error, "{resumed}");
     }
 
     cluster.publish_lines("long", &vec![json!({ "value": "x".repeat(60_000) }); 3]).await.expect(201);
