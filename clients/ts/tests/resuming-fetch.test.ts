@@ -212,7 +212,7 @@ describe.for(['aborted', 'cancelled'])('a response that is %s', (how) => {
   })
 })
 
-test('a request is not repeated after the device has slept', async () => {
+test('after the device has slept, `createRuns` does not repeat a request', async () => {
   const date = vi.spyOn(systemClock, 'date').mockReturnValue(0)
   onTestFinished(() => date.mockRestore())
   const route = await startRoute((response) => {
@@ -220,7 +220,7 @@ test('a request is not repeated after the device has slept', async () => {
     response.destroy()
   })
 
-  await expect(read(route)).rejects.toThrow('unreachable')
+  await expect(createRuns(route.url).fetch(route.url, POST)).rejects.toThrow('unreachable')
   expect(route.requests).toHaveLength(1)
 })
 

@@ -16,8 +16,8 @@ const UNREAD_BYTES_MAX = 1024 * 1024
  * The stream ends with the mark that `response` puts at its end, or with an `error` event that doesn't ask to resume.
  * A stream from another source also ends when its body ends normally, after a whole event.
  *
- * @throws {UnavailableError} `unreachable`: 100 attempts in a row have brought no new event, or the request has had no
- * response for ten minutes. If the stream has begun, its body fails with this error.
+ * @throws {UnavailableError} `unreachable`: 100 attempts in a row have brought no new event. If the stream has begun,
+ * its body fails with this error.
  * @throws {ReplError} `resume-rejected`, from the body: the route has answered a reconnect with something other than a
  * stream or a status above 500. The message has the status and the response's text.
  * @throws The signal's abort reason.

@@ -11,12 +11,6 @@ const FAILURES_MAX = 100
 /** A status above 500 may be the application's own answer to the first request, so it gets fewer attempts. */
 const FIRST_STATUS_FAILURES_MAX = 3
 
-/**
- * How long after its first attempt a request may be repeated. A device that wakes from sleep must not repeat it after
- * the route has forgotten the run.
- */
-const REPEAT_MS_MAX = 10 * 60_000
-
 const BACKOFF_MS_MIN = 500
 const BACKOFF_MS_MAX = 5_000
 
@@ -45,6 +39,8 @@ export interface RouteOptions {
   readonly responseMsMax?: number
   /** After how many failures a status above 500 is returned to the caller. */
   readonly statusFailuresMax?: number
+  /** How long after its first attempt a request other than `GET` may be repeated. Default: no limit. */
+  readonly repeatMsMax?: number
 }
 
 /** @param signal Closes the current connection, and prevents further requests. */
@@ -52,7 +48,7 @@ export function createRoute(
   request: Request,
   init: RequestInit | undefined,
   signal: AbortSignal,
-  {responseMsMax, statusFailuresMax = FIRST_STATUS_FAILURES_MAX}: RouteOptions,
+  {responseMsMax, statusFailuresMax = FIRST_STATUS_FAILURES_MAX, repeatMsMax = Infinity}: RouteOptions,
 ): Route {
   let connection = new AbortController()
   let failures = 0
@@ -97,7 +93,7 @@ export function createRoute(
           throw new Error(`status ${response.status}`)
         } catch (error) {
           await backOff(error)
-          if (request.method !== 'GET' && ageMs() > REPEAT_MS_MAX) throw unreachable(error)
+          if (request.method !== 'GET' && ageMs() > repeatMsMax) throw unreachable(error)
         }
       }
     },

@@ -5,6 +5,12 @@ import {SILENCE_MS_MAX} from './route.js'
 /** The slowest upload that a request's timeout allows for: 32 kbit/s. */
 const UPLOAD_BYTES_PER_MS_MIN = 4
 
+/**
+ * How long after its first attempt a request may be repeated. A device that wakes from sleep must not repeat it after
+ * the route has forgotten the run.
+ */
+const REPEAT_MS_MAX = 10 * 60_000
+
 /** Options of {@link createRuns}. */
 export interface RunsOptions<Snapshot> {
   /** Returns what `rejoin` needs to restore the chat. It is called as a run starts. Default: the JSON request body. */
@@ -71,6 +77,7 @@ export function createRuns<Snapshot = unknown>(url: string, options: RunsOptions
     fetchAndResume(url.replace(/\/?(?=[?#]|$)/, `/${path}`), init, {
       responseMsMax: SILENCE_MS_MAX + bodyBytes / UPLOAD_BYTES_PER_MS_MIN,
       statusFailuresMax: Infinity,
+      repeatMsMax: REPEAT_MS_MAX,
       // A framework that sees ids reconnects by repeating its `POST`, which would start another run.
       hidesIds: true,
     })
