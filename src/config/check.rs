@@ -152,14 +152,10 @@ impl Config {
         combinations.chain(self.guard_warnings()).chain(value_warnings).chain(self.claim_rule_warnings()).collect()
     }
 
-    /// Warns of values that a claim can have, but that were more likely meant as a wildcard or as several rules.
     fn claim_rule_warnings(&self) -> impl Iterator<Item = String> {
-        let is_suspect = |rule: &&ClaimRule| rule.value().is_some_and(|value| value.contains([' ', '*']));
-        self.token_reject_claim.iter().filter(is_suspect).map(|rule| {
-            let name = self.sources.name(Setting::of("token_reject_claim"));
-            format!(
-                "{name}: `{rule}` rejects only exactly this value: there are no wildcards, and commas separate rules"
-            )
+        self.token_reject_claim.iter().filter_map(|rule| {
+            let mistake = likely_mistake(rule)?;
+            Some(format!("{}: `{rule}` {mistake}", self.sources.name(Setting::of("token_reject_claim"))))
         })
     }
 
@@ -232,5 +228,25 @@ impl Config {
             ),
         ];
         warnings.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
+    }
+}
+
+/// Explains a rule that is valid, but probably rejects none of the tokens for which it is meant.
+fn likely_mistake(rule: &ClaimRule) -> Option<&'static str> {
+    /// The beginnings of real claims' names that contain a colon.
+    const NAMESPACES: [&str; 5] = ["http:", "https:", "urn:", "cognito:", "custom:"];
+
+    let claim = rule.claim();
+    let is_namespaced = NAMESPACES.iter().any(|namespace| claim.starts_with(namespace));
+    // Auth0's user ids contain a vertical bar.
+    let is_like_pattern = |value: &str| value.contains([' ', '*']) || (value.contains('|') && claim != "sub");
+    match rule.value() {
+        Some(value) if is_like_pattern(value) => {
+            Some("rejects only exactly this value: there are no wildcards, and commas separate rules")
+        }
+        None if claim.contains(':') && !is_namespaced => {
+            Some("rejects only a claim with this whole name: to reject a value, write name=value")
+        }
+        Some(_) | None => None,
     }
 }

@@ -156,6 +156,12 @@ impl Sources {
                  a JSON array of strings, such as [\"a\",\"b\"]",
             );
         }
+        if setting.has_alternatives() && matches!(&values[..], [value] if value.contains(',')) {
+            return Some(
+                "has a comma, which counts as a part of its value: for several values, repeat the flag, use a TOML array, \
+                 or give the variable a JSON array",
+            );
+        }
 
         let Kind::Many(item) = setting.kind else { return None };
         let has_quotes = values.iter().any(|value| value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']));

@@ -182,6 +182,16 @@ fn several_audiences_or_issuers_come_from_an_array_and_are_never_split() {
 }
 
 #[test]
+fn a_wrong_separator_in_a_claim_rule_or_between_audiences_gets_a_warning() {
+    check_warning("--token-key-file=k --token-reject-claim=sts:pending", "write name=value");
+    check_warning("--token-key-file=k --token-reject-claim=sts=pending|new", "commas separate rules");
+    check_warning("--token-key-file=k REPL_TOKEN_AUDIENCE=web,mobile", "has a comma");
+
+    let args = "--token-key-file=k --token-audience=a --token-reject-claim=cognito:groups,sub=auth0|7";
+    assert_eq!(try_load("", args).expect("valid").all_warnings(), [""; 0]);
+}
+
+#[test]
 #[allow(deprecated, reason = "the old names keep working")]
 fn the_released_settings_refuse_what_they_would_drop() {
     let load_with = |name: &str, value: &str| {
