@@ -1,9 +1,7 @@
 import assert from 'node:assert/strict'
 
 import {Broker, leaderOf, startCluster} from '../browser/support/broker.js'
-import {issuer} from '../browser/support/console.js'
 import {until, untilEqual} from '../browser/support/until.js'
-import {publishBursts} from './support/bursts.js'
 import {testInEachEngine} from './support/engines.js'
 import {openReader, QUIET_NODE, startReaderSite} from './support/reader.js'
 
@@ -57,21 +55,4 @@ testInEachEngine('a shared client works in a frame that may not use storage', as
   await node.publish('news', {value: 1})
   await reader.waitForValues([1])
   assert.deepEqual(await reader.seen('errors'), [])
-})
-
-testInEachEngine("a session cookie reaches the broker through the application's `fetch`", async (t, browser, engine) => {
-  const site = await startReaderSite(t, {
-    '/sign-in': (_, response) =>
-      response.writeHead(200, {'Content-Type': 'text/html', 'Set-Cookie': 'session=ada; HttpOnly; SameSite=Lax'}).end('<!doctype html>'),
-    '/auth': ({headers}, response) => {
-      if (headers.cookie !== 'session=ada') return response.writeHead(401).end()
-      response.end(JSON.stringify({sub: 'ada', exp: Date.now() / 1_000 + 3_600, repl: {subscribe: ['news']}}))
-    },
-  })
-  const {flags, token} = issuer(t)
-  const node = await Broker.start(t, ...QUIET_NODE, ...flags, '--auth-url', `${site}/auth`, '--cors-origin', site)
-  const reader = await openReader(browser, `${site}/sign-in`, {url: node.url, hasOwnFetch: true, busyMs: 30})
-
-  await publishBursts(node, reader.waitForValues, {Authorization: `Bearer ${token('backend', '--publish', 'news')}`})
-  assert.equal((await reader.seen('states')).at(-1), engine === 'WebKit' ? 'live by polling' : 'live')
 })

@@ -114,8 +114,8 @@ export function connect(
     const headers = {Accept: 'text/event-stream', ...authorization(token), ...(cursor && {'Last-Event-ID': cursor})}
     // The path already has a query string, so `&` is safe. Nodes that can't compress ignore the parameter.
     if (context.compress) path += '&compress=gzip'
-    const response = await (context.buffering.usesXhr
-      ? fetchWithXhr(url + path, headers, signal, onTruncated)
+    const response = await (context.usesXhr()
+      ? fetchWithXhr(url + path, {headers, signal, withCredentials: context.credentials === 'include'}, onTruncated)
       : fetch(url + path, {...init, headers, cache: 'no-store', signal}))
 
     if (response.status !== 200) throw await responseError(context, url, response, path)

@@ -8,11 +8,15 @@ import {withLiveConnections} from './runtime.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 import {createWakeups, type Wakeups} from './wakeup.js'
+import {prefersXhr} from './xhr.js'
 
 /** What all parts of a client share. */
 export interface Context {
   readonly clock: Clock
   readonly fetch: typeof globalThis.fetch
+  readonly credentials: ClientOptions['credentials']
+  /** Whether a connection that opens now uses `XMLHttpRequest` instead of `fetch`. */
+  readonly usesXhr: () => boolean
   readonly nodes: Nodes
   readonly tokens: TokenProvider
   /**
@@ -47,6 +51,7 @@ export function createContext({
   tokenFor,
   clock = systemClock,
   fetch,
+  credentials,
   backoffMinMs = 200,
   backoffMaxMs = 15_000,
   keepAliveMs = 15_000,
@@ -65,16 +70,21 @@ export function createContext({
     tokens.retryAt = 0
   }
 
+  // The global `fetch` is looked up for each request, since the application may replace it.
+  const send = withLiveConnections(fetch ?? ((input, init) => globalThis.fetch(input, init)), !!fetch)
+
   return {
     clock,
-    // Wrapped, since browsers' `fetch` throws when called as a method of another object.
-    fetch: withLiveConnections(fetch ?? ((input, init) => globalThis.fetch(input, init)), !!fetch),
+    fetch: (input, init) => send(input, {...init, ...(credentials && {credentials})}),
+    credentials,
+    // The application's own `fetch` must get every request, and an `XMLHttpRequest` can't omit cookies.
+    usesXhr: () => !fetch && credentials !== 'omit' && prefersXhr(),
     nodes,
     tokens,
     needs,
     renewals: new Set(),
     states: createStateStore(clock),
-    buffering: createBuffering(transport, !!fetch),
+    buffering: createBuffering(transport),
     wakeups: createWakeups(clock, endBackoffs),
     closing: new AbortController(),
     backoffMs,

@@ -47,9 +47,11 @@ export interface ClientOptions {
    */
   readonly streamPerSubscription?: boolean | undefined
   /**
-   * Forces streams or long polling. By default, the client polls only while a proxy buffers its streams, or if it has a
-   * `fetch` option in Safari.
+   * Whether a browser sends its cookies to the broker, as in `fetch`. Set `include` if users have a session cookie, and
+   * the broker has another origin than the page. Default `same-origin`.
    */
+  readonly credentials?: 'include' | 'same-origin' | 'omit' | undefined
+  /** Forces streams or long polling. By default, the client polls only while a proxy buffers its streams. */
   readonly transport?: 'stream' | 'polling' | undefined
   /**
    * The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is reconnected. Default
@@ -69,8 +71,8 @@ export interface ClientOptions {
   /** The maximum wait between retries, at which the doubling of `backoffMinMs` stops. Default 15,000. */
   readonly backoffMaxMs?: number
   /**
-   * Replaces the global `fetch`, except for the stream of `createSharedClient`. The `fetch` of Safari 26.4 and later
-   * holds back parts of a stream, so a client with this option uses long polling there, unless `transport` is `stream`.
+   * Replaces the global `fetch`, except for the stream of `createSharedClient`. In Safari 26.4 and later, the last
+   * message of a burst can then be a second late.
    */
   readonly fetch?: typeof globalThis.fetch
   /** Replaces the system clock. */

@@ -1,5 +1,4 @@
 // Falls back to long polling behind a proxy that passes on only complete responses: see docs/protocol.md.
-import {mayLackCredentials, useStallingFetch} from './buffering.js'
 import {connect, type Connection, type ConnectionSink} from './connection.js'
 import type {Context} from './context.js'
 import {parse} from './dispatcher.js'
@@ -23,7 +22,7 @@ export function streamOrPoll(
   signal: AbortSignal,
 ): Connection {
   const {clock, buffering, keepAliveMs, timeoutMs} = context
-  const {isPolling, usesXhr} = buffering
+  const {isPolling} = buffering
   let connection: Connection
   let cursor: string | undefined
   /** The `poll` parameter for the next poll. It is `undefined` until the current poll is complete. */
@@ -93,7 +92,6 @@ export function streamOrPoll(
       connection = connect({...context, timeoutMs: timeoutMs + waitMs}, url, path + query, token, observer, cursor)
       watchSilence()
       await connection.ended.catch((error: UnavailableError) => {
-        if (usesXhr && mayLackCredentials(error, token)) return useStallingFetch(buffering)
         // The end of the response is an error unless it has completed a poll.
         if (next === undefined) throw error
       })

@@ -198,6 +198,7 @@ export function openStream(
 
   const createSink = (markHealthy: () => void, onTokenEnded: () => void): Required<ConnectionSink> => {
     const route = {url: stream.url, ...(context.buffering.isPolling && {transport: 'polling' as const})}
+    const isXhr = context.usesXhr()
     let hasOpened = false
     /** Whether the request has to be repeated, so that the rest of this response is ignored. */
     let isAbandoned = false
@@ -270,7 +271,7 @@ export function openStream(
       drained() {
         if (hasOpened) markHealthy()
 
-        const isLarge = context.buffering.usesXhr && receivedChars > XHR_RENEW_CHARS
+        const isLarge = isXhr && receivedChars > XHR_RENEW_CHARS
         if (isLarge && isLive(stream) && !isTruncated) {
           receivedChars = 0
           hideRenewal()

@@ -3,10 +3,23 @@
 import {XHR_CHARS_MAX} from './limits.js'
 import {onAbort} from './signal.js'
 
+interface XhrInit {
+  readonly headers: Record<string, string>
+  readonly signal: AbortSignal
+  /** Whether to send cookies to other origins too. */
+  readonly withCredentials: boolean
+}
+
 let requests = 0
 
+/** Whether `XMLHttpRequest` reads a stream better than the global `fetch`, and can replace it. */
+export function prefersXhr(): boolean {
+  // Service workers have no `XMLHttpRequest`.
+  return 'XMLHttpRequest' in globalThis && hasStallingFetch() && !isFetchWrapped()
+}
+
 /** Whether this browser's `fetch` may have that bug. Nothing tells a version with the fix from one without it. */
-export function hasStallingFetch(): boolean {
+function hasStallingFetch(): boolean {
   // Only JavaScriptCore gives errors a `line`. The user agent is less reliable: apps and developer tools change it.
   const isWebKit = 'line' in new Error() && !('Bun' in globalThis)
   try {
@@ -18,8 +31,9 @@ export function hasStallingFetch(): boolean {
 }
 
 /** Whether a script has replaced the global `fetch`, perhaps to add credentials. */
-export function isFetchWrapped(): boolean {
-  return !`${globalThis.fetch}`.includes('[native code]')
+function isFetchWrapped(): boolean {
+  // Bound functions and proxies show native code too, but have another name in one of these two places.
+  return fetch.name !== 'fetch' || !/^function fetch\(\) {\s*\[native code]/.test(`${fetch}`)
 }
 
 /**
@@ -30,8 +44,7 @@ export function isFetchWrapped(): boolean {
  */
 export function fetchWithXhr(
   url: string,
-  headers: Record<string, string>,
-  signal: AbortSignal,
+  {headers, signal, withCredentials}: XhrInit,
   onTruncated: () => void,
 ): Promise<Response> {
   const xhr = new XMLHttpRequest()
@@ -79,8 +92,9 @@ export function fetchWithXhr(
     onAbort(signal, abort)
 
     xhr.open('GET', url)
+    xhr.withCredentials = withCredentials
     // WebKit merges a request with an identical one that is in flight, whose connection may be dead. This header makes
-    // each request unique, and needs no CORS preflight.
+    // each request unique, and needs no CORS preflight. It also tells the node that no early heartbeats are needed.
     xhr.setRequestHeader('Content-Language', `x-${requests++}`)
     for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value)
     xhr.send()

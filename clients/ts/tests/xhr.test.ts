@@ -19,6 +19,8 @@ async function openClient(node: Broker, options = '{}', prepare = 'Error.prototy
       if (url.includes('/sse?topic')) requests.push(url.includes('&wait=') ? 'poll' : 'fetch')
       return nativeFetch(url, init)
     }
+    // The client must take this wrapper for the browser's own function.
+    Object.defineProperties(fetch, {name: {value: 'fetch'}, toString: {value: () => String(nativeFetch)}})
     globalThis.XMLHttpRequest = class extends XMLHttpRequest {
       open(method, url) {
         if (url.includes('/sse?topic')) requests.push('xhr')
@@ -42,7 +44,7 @@ async function publishChars(node: Broker, chars: number): Promise<number[]> {
 const RECORD = `({value}) => values.push(value.padding === ${JSON.stringify(PADDING)} ? value.number : 'damaged')`
 
 describe.skipIf(noBrowser)('in WebKit', () => {
-  test('a client streams with XMLHttpRequest, or polls if it has to use `fetch`', async () => {
+  test('a client streams with XMLHttpRequest, unless it has to use `fetch`', async () => {
     const node = await startNode('--auto-create')
     const ownFetch = 'fetch: (url, init) => fetch(url, init)'
     const oldWebKit =
@@ -56,15 +58,17 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     expect({
       plain: await firstRequest('{}'),
       ownFetch: await firstRequest(`{${ownFetch}}`),
-      forcedStream: await firstRequest(`{${ownFetch}, transport: 'stream'}`),
+      withCookies: await firstRequest(`{credentials: 'include'}`),
+      withoutCookies: await firstRequest(`{credentials: 'omit'}`),
       serviceWorker: await firstRequest('{}', 'Error.prototype.line = 1; delete globalThis.XMLHttpRequest'),
-      oldWebKit: await firstRequest(`{${ownFetch}}`, oldWebKit),
+      oldWebKit: await firstRequest('{}', oldWebKit),
       otherEngine: await firstRequest('{}', ''),
     }).toEqual({
       plain: 'xhr',
-      ownFetch: 'poll',
-      forcedStream: 'fetch',
-      serviceWorker: 'poll',
+      ownFetch: 'fetch',
+      withCookies: 'xhr',
+      withoutCookies: 'fetch',
+      serviceWorker: 'fetch',
       oldWebKit: 'fetch',
       otherEngine: 'fetch',
     })
@@ -76,14 +80,14 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     expect(await code).toBe('invalid-topic-name')
   })
 
-  test('a wrapper of the global `fetch` that adds credentials gets the stream after a rejection', async () => {
+  test('a wrapper of the global `fetch` that adds credentials gets the stream', async () => {
     const node = await startNodeWithAuth()
     const wrap = `Error.prototype.line = 1
       const inner = fetch
       fetch = (url, init) => inner(url, {...init, headers: {...init.headers, Authorization: 'Bearer ${sign({subscribe: ['news']})}'}})`
     const page = await openClient(node, '{}', wrap)
     await page.evaluate(`client.subscribe('news', () => {}).ready`)
-    expect(await page.evaluate('requests.slice(0, 2)')).toEqual(['xhr', 'poll'])
+    expect(await page.evaluate('requests')).toEqual(['fetch'])
   })
 
   test('a stream that the browser aborts is reopened', async () => {

@@ -6,10 +6,16 @@ import {startSite} from './site.js'
 export const QUIET_NODE = ['--auto-create', '--keep-alive', '1h', '--max-messages', '100000']
 
 /** Runs in a page or in a worker. It passes each event to `record`, and resolves when the subscription is live. */
-async function read({isShared, hasOwnFetch, isLoop, busyMs = 0, ...options}, record) {
+async function read({isShared, hasOwnFetch, wrapper, selection = 'news', isLoop, busyMs = 0, ...options}, record) {
   const {createClient} = await import('/dist/index.js')
   const {createSharedClient} = await import('/dist/shared/index.js')
   if (hasOwnFetch) options.fetch = (url, init) => fetch(url, {...init, credentials: 'include'})
+  if (wrapper) {
+    const native = globalThis.fetch
+    const withCookies = {fetch: (url, init) => native(url, {...init, credentials: 'include'})}.fetch
+    const proxy = new Proxy(native, {apply: (_, __, args) => withCookies(...args)})
+    globalThis.fetch = {function: withCookies, bound: withCookies.bind(globalThis), proxy}[wrapper]
+  }
   const client = (isShared ? createSharedClient : createClient)({keepAliveMs: 3_600_000, ...options})
   client.onState(({kind, transport}) => record('states', transport ? `${kind} by ${transport}` : kind))
   globalThis.client = client
@@ -18,9 +24,9 @@ async function read({isShared, hasOwnFetch, isLoop, busyMs = 0, ...options}, rec
     record('values', value.number ?? value)
     for (const end = Date.now() + busyMs; Date.now() < end; );
   }
-  if (!isLoop) return client.subscribe('news', render).ready
+  if (!isLoop) return client.subscribe(selection, render).ready
 
-  const messages = client.subscribe('news')
+  const messages = client.subscribe(selection)
   const consume = async () => {
     for await (const message of messages) {
       render(message)

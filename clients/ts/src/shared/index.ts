@@ -43,8 +43,8 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   // The hub is the worker or tab that owns the shared stream. Each user has their own.
   const transport = createHubTransport(options, context, (user, closed) => {
     // Tabs with `tokenFor` have a separate hub, since a tab with `token` couldn't fetch tokens for their topics.
-    const group = options.tokenFor ? `tokenFor ${name}` : name
-    const hubName = user ? `${group} ${user}` : group
+    // So do tabs with `credentials`, since a hub has the setting of its first tab.
+    const hubName = [options.credentials, options.tokenFor && 'tokenFor', name, user].filter(Boolean).join(' ')
     connectToHub(transport, {name: hubName, worker: hasWorker ? () => worker(hubName) : undefined, closed})
   })
   return assembleClient(options, context, transport)

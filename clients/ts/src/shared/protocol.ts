@@ -84,6 +84,7 @@ export interface HubOptions {
   /** The user's id, for brokers that require no token. */
   readonly as?: string | undefined
   readonly compress?: boolean | undefined
+  readonly credentials?: ClientOptions['credentials']
   readonly transport?: ClientOptions['transport']
   /** Timeouts and backoff bounds. `answerMs` is the response timeout. */
   readonly numbers: Pick<ClientOptions, 'keepAliveMs' | 'answerMs' | 'backoffMinMs' | 'backoffMaxMs'>

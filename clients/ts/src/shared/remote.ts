@@ -187,6 +187,7 @@ export function createHubTransport(
       hasMetBroker: states.hasMetBroker,
       as: options.as,
       compress: options.compress,
+      credentials: options.credentials,
       transport: options.transport,
       numbers: {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} as HubOptions['numbers'],
     }
