@@ -14,8 +14,8 @@ const BUFFERED = 'a proxy buffers the stream, or `fetch` does: in React Native, 
 
 /** Receives the events of a connection. */
 export interface ConnectionSink {
-  /** Called before the first event. */
-  response?(sample: TimeSample): void
+  /** Called before the first event. Returns a promise if the events have to wait until it settles. */
+  response?(sample: TimeSample): Promise<unknown> | undefined
   /** Handles an event. For a message, it may return `createdAt`, from which the caller detects a buffering proxy. */
   event(event: StreamEvent): unknown
   /** Called after the events of each chunk. Returns a promise if the reader has to pause until it settles. */
@@ -128,9 +128,10 @@ export function connect(
     // their headers for as long as the poll waits, so the time would be stale.
     if (!cursor) {
       const time = Date.parse(`${response.headers.get('Repl-Time')}`) || 0
-      sink.response?.({time, receivedAt: clock.now(), roundTripMs: elapsedMs()})
+      const pause = sink.response?.({time, receivedAt: clock.now(), roundTripMs: elapsedMs()})
       // How far the broker's clock is ahead of this machine's.
       context.states.aheadMs = Date.parse(`${response.headers.get('Date')}`) + DATE_ERROR_MS - clock.date() || 0
+      if (pause) await pause
     }
 
     await read(response.body.getReader())

@@ -63,7 +63,7 @@ export function streamOrPoll(
       // A node that doesn't send its time is too old to support polling.
       canSwitch &&= !!sample.time
       aheadMs = sample.time - clock.now()
-      sink.response(sample)
+      return sink.response(sample)
     },
     event(event) {
       cursor = event.id

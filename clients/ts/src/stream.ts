@@ -150,6 +150,9 @@ export function openStream(
     if (stream.nextNodes.length === 0) stream.nextNodes = [stream.url]
   }
 
+  /** Whether this stream replaces a working one only to free the memory of its `XMLHttpRequest`. */
+  const isRenewal = (): boolean => stream.replaces.some((replaced) => replaced.shownState && isLive(replaced))
+
   /**
    * Prepares the next connection, and returns its path. It resumes from the oldest cursor of all subscribers. Those
    * that are further ahead skip the duplicates.
@@ -177,7 +180,7 @@ export function openStream(
     // A replacement that polls takes over with its first response. Its second poll may then begin before messages that
     // the old stream has delivered in the meantime.
     const mayFallBehind = context.buffering.isPolling && stream.replaces.length > 0
-    wantsDetailedGaps = hasSeveralCursors || mayFallBehind || context.states.expectsGaps
+    wantsDetailedGaps = hasSeveralCursors || mayFallBehind || isRenewal() || context.states.expectsGaps
     const gaps = oldest && wantsDetailedGaps ? '&gaps=detailed' : ''
     return streamPath(selection, start, context.user) + versions + gaps
   }
@@ -230,6 +233,10 @@ export function openStream(
       response(received) {
         sample = received
         context.states.sample = received
+
+        // The first event closes the old stream. Until then, it can deliver the messages that were on their way, which
+        // a topic that keeps none can't send again.
+        return isRenewal() ? sleep(clock, context.timeoutMs / 10, signal) : undefined
       },
       event({type, data, id}) {
         if (signal.aborted || isAbandoned) return
@@ -283,8 +290,7 @@ export function openStream(
         isTruncated = true
         // A slow loop may need long for the remaining events, and the user must stay a presence member meanwhile.
         const {topics} = selection
-        const isNeeded = topics.length > 0 && dispatcher.drained()
-        return isNeeded ? streamPath({...union([]), topics}, 'now', context.user) : undefined
+        return topics.length > 0 ? streamPath({...union([]), topics}, 'now', context.user) : undefined
       },
     }
   }

@@ -106,14 +106,22 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     const body = `{"value": "unread"}\n`.repeat(UNREAD_MAX)
     await fetch(`${node.url}/topics/news`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
 
-    const numbers = await publishChars(node, 1.2 * XHR_CHARS_MAX)
+    // The loop takes a few messages, so its queue isn't full when the request ends, although the stream is still paused.
+    const numbers = await publishChars(node, 0.1 * XHR_CHARS_MAX)
+    await page.waitForFunction(`xhrCharsMax > ${0.1 * XHR_CHARS_MAX}`)
+    await page.evaluate(`(async () => {
+      const iterator = messages[Symbol.asyncIterator]()
+      for (let taken = 0; taken < 100; taken++) await iterator.next()
+    })()`)
+
+    numbers.push(...(await publishChars(node, 1.1 * XHR_CHARS_MAX)))
     await page.waitForFunction(`requests.includes('fetch')`)
     await until('the substitute stream', async () => (await node.get('/streams')).streams.length === 1)
 
     await page.evaluate(`(async () => {
       for await (const {value} of messages) {
         if (value !== 'unread') values.push(value.number)
-        if (value.number === ${numbers.at(-1)}) return (globalThis.seen = {values, states: [...states]})
+        if (values.length === ${numbers.length}) return (globalThis.seen = {values, states: [...states]})
       }
     })()`)
     expect(await page.evaluate('seen')).toEqual({values: numbers, states: []})
@@ -129,6 +137,40 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     await node.publish('news', {value: {number: numbers.length, padding: PADDING}})
     await page.waitForFunction(`values.includes(${numbers.length})`)
     expect(await page.evaluate('({values, states})')).toEqual({values: [...numbers, numbers.length], states: []})
+  })
+
+  test('a renewal loses no message of a topic that keeps none, although the old response lags', async () => {
+    const node = await startNode('--auto-create', '--max-messages', '0')
+    const delayFirstResponse = `Error.prototype.line = 1
+      XMLHttpRequest = class extends XMLHttpRequest {
+        isDelayed = requests.length === 0
+        arrived = ''
+        get responseText() {
+          return this.isDelayed ? this.arrived : super.responseText
+        }
+        send() {
+          this.addEventListener('progress', () => {
+            const text = super.responseText
+            if (this.isDelayed) setTimeout(() => this.readyState && ((this.arrived = text), this.onreadystatechange()), 300)
+          })
+          super.send()
+        }
+      }`
+    const page = await openClient(node, `{transport: 'stream', answerMs: 50_000}`, delayFirstResponse)
+    await page.evaluate(`client.subscribe('news', ({value}) => values.push(value.number ?? value)).ready`)
+
+    // Messages keep coming until the old request has been closed.
+    const sent: unknown[] = await publishChars(node, XHR_RENEW_CHARS)
+    await until('the renewal', async () => {
+      sent.push(`during ${sent.length}`)
+      await node.publish('news', {value: sent.at(-1)})
+      const {streams} = await node.get('/streams')
+      return streams.length === 1 && streams[0].bytes < XHR_RENEW_CHARS
+    })
+
+    await node.publish('news', {value: 'last'})
+    await page.waitForFunction(`values.includes('last')`)
+    expect(await page.evaluate('values')).toEqual([...sent, 'last'])
   })
 
   test('a long history is read with several requests, without a change of state', async () => {
