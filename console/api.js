@@ -123,7 +123,8 @@ async function* chunks(url, headers, idleTimeoutMs, signal) {
       const text = xhr.status === 200 ? xhr.responseText.slice(readChars) : ''
       readChars += text.length
       if (text) {
-        yield text
+        // In Chromium, a slice keeps the whole response in memory, and so would each row that is made from it.
+        yield structuredClone(text)
         continue
       }
       if (xhr.readyState === xhr.DONE || xhr.readyState === xhr.UNSENT) break

@@ -316,3 +316,24 @@ test('a declared policy is marked, and has no buttons to change it', {skip}, asy
   await policy.getByText('declared').waitFor()
   assert.equal(await policy.getByRole('button').count(), 0)
 })
+
+test('the rows of a live view keep no copy of the stream', {skip}, async (t) => {
+  const node = await Broker.start(t, '--auto-create')
+  await node.publish('orders', {value: 'first'})
+  const page = await open(t, node, '#/topics/orders')
+  const waitForRow = (text) => page.locator('.tail li:first-child', {hasText: text}).waitFor()
+  await waitForRow('first')
+
+  // With a copy of these 3 MB in each of the later rows, the page would need 120 MB.
+  for (let n = 0; n < 60; n++) await node.publish('orders', {value: 'x'.repeat(50_000)})
+  for (let n = 0; n < 40; n++) {
+    await node.publish('orders', {value: {text: `order ${n} is paid`}})
+    await waitForRow(`order ${n} is paid`)
+  }
+
+  const devTools = await page.context().newCDPSession(page)
+  await devTools.send('HeapProfiler.collectGarbage')
+  const {usedSize, embedderHeapUsedSize = 0, backingStorageSize = 0} = await devTools.send('Runtime.getHeapUsage')
+  const megabytes = (usedSize + embedderHeapUsedSize + backingStorageSize) / 1e6
+  assert.ok(megabytes < 60, `${megabytes} MB`)
+})
