@@ -9,9 +9,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::call_error::CallError;
+use super::call_error::{CallError, NotSent};
 use super::frame::Frame;
 use super::link::{FrameSource, Permit};
+use super::send_gate::SendGate;
 
 /// The outcome of a call, and the time from sending it to the response.
 pub(super) type CallResult = Result<(Bytes, Duration), CallError>;
@@ -24,6 +25,8 @@ pub(super) struct Call {
     pub(super) response: oneshot::Sender<CallResult>,
     /// The call's share of the connection's limit on bytes in flight.
     pub(super) permit: Permit,
+    /// Set if the caller may withdraw the call.
+    pub(super) gate: Option<SendGate>,
 }
 
 /// The calls of one connection: those that are queued, and those that are sent and wait for their response.
@@ -141,6 +144,10 @@ impl Calls {
             && let Some((id, call)) = state.queue.pop_front()
         {
             if call.response.is_closed() {
+                continue;
+            }
+            if call.gate.is_some_and(|gate| !gate.pass()) {
+                let _ = call.response.send(Err(CallError::NotSent(NotSent::Expired { waited: Duration::ZERO })));
                 continue;
             }
 

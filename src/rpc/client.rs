@@ -20,6 +20,7 @@ use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::FrameMacs;
 use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError};
+use super::send_gate::SendGate;
 
 /// A client for one node and channel (traffic class). Cheap to clone; dropping the last clone disconnects.
 ///
@@ -80,6 +81,17 @@ impl Peer {
     /// # Errors
     /// The payload is too large, or too much was in flight until the timeout.
     pub async fn send(&self, kind: u8, payload: Bytes, time_limit: Duration) -> Result<Pending, CallError> {
+        self.send_through(None, kind, payload, time_limit).await
+    }
+
+    /// Like [`Self::send`], but the call can be withdrawn at its `gate` until it is sent.
+    pub(crate) async fn send_through(
+        &self,
+        gate: Option<SendGate>,
+        kind: u8,
+        payload: Bytes,
+        time_limit: Duration,
+    ) -> Result<Pending, CallError> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(CallError::TooLarge { bytes: payload.len() });
         }
@@ -90,7 +102,7 @@ impl Peer {
             .map_err(|_| CallError::NotSent(NotSent::Expired { waited: time_limit }))?;
 
         let (response, receiver) = oneshot::channel();
-        let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, response, permit });
+        let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, response, permit, gate });
         Ok(Pending { calls, id, receiver, deadline, time_limit })
     }
 }

@@ -31,6 +31,7 @@ mod link;
 mod mac;
 mod refusal;
 mod secret;
+mod send_gate;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,7 @@ pub(crate) use last_contact::Sighting;
 pub use link::{HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT};
 pub use refusal::Refusal;
 pub use secret::{Secret, SecretError};
+pub(crate) use send_gate::SendGate;
 pub use server::{Connection, Replier, Request, ResponseTooLarge};
 
 pub use crate::compat::rpc::*;

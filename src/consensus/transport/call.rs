@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use crate::consensus::codec::{self, CodecError};
-use crate::rpc::{CallError, Peer, Pending};
+use crate::rpc::{CallError, Peer, Pending, SendGate};
 
 /// The body of a request or a response. Serde types are encoded with postcard, in which `()` and unit structs are
 /// empty.
@@ -93,6 +93,17 @@ impl Peer {
     ) -> impl Future<Output = Result<C::Response, AskError>> + use<'_, C> {
         let body = request.encode();
         async move { Ok(Body::decode(&self.call(C::KIND, body, timeout).await?)?) }
+    }
+
+    /// Like [`Self::ask`], but the request can be withdrawn at its `gate` until it is sent.
+    pub(crate) async fn ask_through<C: Call>(
+        &self,
+        gate: SendGate,
+        request: &C,
+        timeout: Duration,
+    ) -> Result<C::Response, AskError> {
+        let pending = self.send_through(Some(gate), C::KIND, request.encode(), timeout).await?;
+        Ok(Body::decode(&pending.response().await?)?)
     }
 
     /// Queues a typed request with [`Peer::send`], without waiting for the response.

@@ -1,16 +1,17 @@
 //! Forwards writes to the leader.
 //!
 //! A follower sends encoded commands over the peer port, many in one call. The receiver never forwards them again. If a
-//! call fails, its error says whether the commands may have been written.
+//! call fails, its error says whether the commands may have been written. A command whose call hasn't left this node is
+//! withdrawn when its caller stops waiting, so its outcome is never unknown.
 //!
 //! A call that this node has given up may still be in the network, and must not take effect after its retry. The retry
 //! goes either to the leader of a later term, or over a new connection. So a leader accepts a call only in the term for
 //! which it was sent, and only on the sender's newest connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use crate::consensus::call::AskError;
@@ -19,7 +20,7 @@ use crate::consensus::{Batcher, Consensus, ProposeError};
 use crate::domain::{NodeId, TraceContext};
 use crate::node::cluster::wire::Propose;
 use crate::node::ticker;
-use crate::rpc::{CallError, Channel, Peer};
+use crate::rpc::{CallError, Channel, Peer, SendGate};
 use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
 
@@ -38,8 +39,15 @@ const PRECONNECT_LATENCY_MIN: Duration = Duration::from_millis(20);
 /// How often a follower checks whether it should preconnect.
 const PRECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A command's deadline, and its trace context if the trace is sampled.
-type CommandContext = (Instant, Option<TraceContext>);
+#[derive(Clone, Debug)]
+struct CommandContext {
+    deadline: Instant,
+    /// Set if the command's trace is sampled.
+    trace: Option<TraceContext>,
+    /// The gate of the call that carries the command. If the command is withdrawn before it has a call, it gets a gate
+    /// of its own.
+    gate: Arc<OnceLock<SendGate>>,
+}
 
 /// Forwards commands in batches. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -78,7 +86,7 @@ impl Forwarder {
         self.calls.tracker_for(node)
     }
 
-    /// Forwards a command for the leader to propose. The result holds exactly one outcome.
+    /// Forwards a command for the leader to propose. The result holds exactly one outcome. Returns by the deadline.
     pub(in crate::node) async fn propose(
         &self,
         command: EncodedCommand,
@@ -86,7 +94,17 @@ impl Forwarder {
     ) -> Result<Proposed, ProposeError> {
         let mut span = trace::span(Kind::Client, "forward");
         let trace = span.as_ref().and_then(Span::context_to_propagate);
-        let proposed = self.batcher.propose(vec![command.clone()], (deadline, trace)).await;
+        let gate = Arc::<OnceLock<SendGate>>::default();
+        let context = CommandContext { deadline, trace, gate: Arc::clone(&gate) };
+
+        let proposed = timeout_at(deadline, self.batcher.propose(vec![command.clone()], context)).await;
+        let proposed = match proposed.unwrap_or(Err(ProposeError::Unknown)) {
+            // This withdraws the whole call. Its other commands fail as not sent, and are retried.
+            Err(ProposeError::Unknown) if gate.get_or_init(SendGate::default).withdraw() => {
+                Err(ProposeError::NotLeader)
+            }
+            proposed => proposed,
+        };
         if proposed.is_err()
             && let Some(span) = &mut span
         {
@@ -142,14 +160,20 @@ async fn forward(
         return Err(ProposeError::NotLeader);
     }
 
+    // A command that already has a gate was withdrawn while the batch was formed, so the batch must not be sent.
+    let gate = SendGate::default();
+    if contexts.iter().any(|context| context.gate.set(gate.clone()).is_err()) {
+        return Err(ProposeError::NotLeader);
+    }
+
     let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Forward);
-    let deadline = contexts.iter().map(|(deadline, _)| *deadline).max().unwrap_or_else(Instant::now);
+    let deadline = contexts.iter().map(|context| context.deadline).max().unwrap_or_else(Instant::now);
     let commands = commands.iter().map(|command| command.as_bytes().clone()).collect();
-    let traces = contexts.into_iter().filter_map(|(_, trace)| trace).collect();
+    let traces = contexts.into_iter().filter_map(|context| context.trace).collect();
     let propose = Propose { commands, traces, term: Some(term) };
 
     tokio::select! {
-        result = send(&peer, &propose, deadline) => result,
+        result = send(&peer, gate, &propose, deadline) => result,
         () = wait_until_leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),
     }
 }
@@ -161,9 +185,9 @@ async fn wait_until_leader_replaced(consensus: &Consensus, leader: NodeId) {
     sleep(FORMER_LEADER_TIMEOUT).await;
 }
 
-async fn send(peer: &Peer, propose: &Propose, deadline: Instant) -> Result<Proposed, ProposeError> {
+async fn send(peer: &Peer, gate: SendGate, propose: &Propose, deadline: Instant) -> Result<Proposed, ProposeError> {
     let timeout = deadline.saturating_duration_since(Instant::now());
-    match peer.ask(propose, timeout).await {
+    match peer.ask_through(gate, propose, timeout).await {
         // The leader is stopping, but this node isn't. `NotLeader` makes the caller retry with the next leader.
         Ok(Err(ProposeError::Stopping)) => Err(ProposeError::NotLeader),
         Ok(Ok(proposed)) if proposed.outcomes.len() != propose.commands.len() => Err(ProposeError::Unknown),

@@ -68,8 +68,7 @@ impl Writer {
                 return Err(write.unknown_outcome());
             }
 
-            let attempt = self.propose(encoded.clone(), attempt_deadline);
-            match timeout_at(attempt_deadline, attempt).await.map_err(|_| write.unknown_outcome())? {
+            match self.propose(encoded.clone(), attempt_deadline).await {
                 Ok(committed) => return self.acknowledge(&write, committed, attempt_deadline).await,
                 Err(ProposeError::NotLeader) => {}
                 Err(ProposeError::Unknown) if command.is_idempotent() => write.may_be_written = true,
@@ -131,6 +130,7 @@ impl Writer {
         })
     }
 
+    /// Makes one attempt, which ends by the deadline.
     async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
         let consensus = &self.consensus;
         match consensus.leadership().leader {
@@ -139,7 +139,9 @@ impl Writer {
             // isn't sent.
             Some(_) if !consensus.can_store() => Err(ProposeError::NotLeader),
             Some(leader) if leader == consensus.node() => {
-                self.commit(vec![command], None, trace::span(Kind::Internal, COMMIT_SPAN_NAME).as_mut_slice()).await
+                let mut span = trace::span(Kind::Internal, COMMIT_SPAN_NAME);
+                let committed = timeout_at(deadline, self.commit(vec![command], None, span.as_mut_slice())).await;
+                committed.unwrap_or(Err(ProposeError::Unknown))
             }
             Some(_) => self.forwarder.propose(command, deadline).await,
         }

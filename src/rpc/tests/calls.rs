@@ -51,6 +51,24 @@ async fn a_request_arrives_with_its_kind_payload_and_deadline() {
 }
 
 #[tokio::test]
+async fn a_call_is_either_withdrawn_or_sent() {
+    let (address, mut connections) = listen(node(2, None)).await;
+    let peer = peer(&address, None);
+    let [early, late] = [SendGate::default(), SendGate::default()];
+
+    // The test has one thread, so the connection is made only after both calls are queued.
+    let withdrawn = peer.send_through(Some(early.clone()), 0, payload("early"), TEST_TIMEOUT).await.expect("queued");
+    let _sent = peer.send_through(Some(late.clone()), 0, payload("late"), TEST_TIMEOUT).await.expect("queued");
+    assert!(early.withdraw());
+
+    let mut connection = accepted(&mut connections).await;
+    assert_eq!(request(&mut connection).await.payload, payload("late"));
+    assert!(!late.withdraw());
+    assert!(early.withdraw(), "each command of a call gets the same answer");
+    assert!(matches!(withdrawn.response().await, Err(CallError::NotSent(_))));
+}
+
+#[tokio::test]
 async fn both_sides_of_a_connection_record_the_last_contact() {
     let [own, other] = [1, 2].map(|number| node(number, Some(SECRET)));
     let before = tokio::time::Instant::now();

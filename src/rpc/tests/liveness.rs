@@ -26,7 +26,8 @@ fn open(server: DuplexStream) -> Connection {
 async fn call(client: DuplexStream) -> (oneshot::Receiver<CallResult>, oneshot::Receiver<LinkError>) {
     let (response, answered) = oneshot::channel();
     let permit = InFlightBytes::new().acquire(1).await;
-    let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, response, permit };
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    let call = Call { kind: 0, payload: payload("x"), deadline, response, permit, gate: None };
     let (calls, _) = Calls::starting_with(call);
 
     let (end, ended) = oneshot::channel();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -36,7 +37,11 @@ struct Scenario {
 
 impl Scenario {
     async fn new() -> Self {
-        let arguments = [&STABLE_LEADER[..], &["--auto-create", "--publish-timeout", "30s"]].concat();
+        Self::with_publish_timeout("30s").await
+    }
+
+    async fn with_publish_timeout(timeout: &str) -> Self {
+        let arguments = [&STABLE_LEADER[..], &["--auto-create", "--publish-timeout", timeout]].concat();
         let mut cluster = Cluster::without_nodes(&arguments);
         let listen = ReservedAddress::new();
         let proxy = Proxy::to(&listen.address).await;
@@ -61,6 +66,13 @@ impl Scenario {
         let held = self.proxy.hold(&topic);
         let response = tokio::spawn(async move { client.send(request).await });
         (held.await, response)
+    }
+
+    /// Sends a publish to the follower, which may repeat it only if it is certain that no copy has taken effect.
+    fn publish_without_key(&self, topic: &str) -> JoinHandle<Response> {
+        let client = self.cluster.client.clone();
+        let request = client.publish_request(self.cluster.url(FOLLOWER), topic, &json!(1));
+        tokio::spawn(async move { client.send(request).await })
     }
 
     async fn elect(&self, node: usize) {
@@ -122,6 +134,31 @@ async fn a_forwarded_write_whose_response_is_lost_is_not_reapplied_after_another
         response.await.unwrap().expect(504);
         assert!(!scenario.is_in_effect(write).await, "{write:?}");
     }
+}
+
+#[tokio::test]
+async fn a_publish_that_has_left_the_follower_before_a_leader_change_has_an_unknown_outcome() {
+    let scenario = Scenario::new().await;
+    let held = scenario.proxy.hold("has-left");
+    let sent = scenario.publish_without_key("has-left");
+    let _first_copy = held.await;
+    scenario.elect(SUCCESSOR).await;
+    sent.await.unwrap().expect(504);
+}
+
+#[tokio::test]
+async fn publishes_that_time_out_before_they_leave_the_follower_get_503() {
+    // The timeout is shorter than that of connecting, so the publishes are still queued when it ends.
+    let scenario = Scenario::with_publish_timeout("500ms").await;
+    scenario.proxy.cut();
+    for response in join_all((0..20).map(|_| scenario.publish_without_key("never-left"))).await {
+        response.unwrap().expect(503);
+    }
+
+    scenario.proxy.restore();
+    let is_written = async || (scenario.publish_without_key("later").await.unwrap().status == 201).then_some(());
+    wait_until("the follower forwards writes again", is_written).await;
+    scenario.cluster.client.get(scenario.cluster.url(LEADER), "/topics/never-left").await.expect(404);
 }
 
 #[tokio::test]
