@@ -23,7 +23,7 @@ pub(super) enum Attempt {
 
 /// A handle to a lookup. Clones refer to the same lookup.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lookup(watch::Sender<Progress>);
+pub(super) struct Lookup(watch::Sender<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -39,9 +39,6 @@ pub(super) struct Answer {
     pub(super) user: AuthResult,
     /// The values of `Set-Cookie`.
     pub(super) cookies: Vec<HeaderValue>,
-    /// Whether the answer identifies a user, and is the first in a row to come too late for them. Guests, and users whose
-    /// answers are always late, would reconnect forever if they were checked again.
-    pub(super) needs_recheck: bool,
 }
 
 impl Lookup {
@@ -83,12 +80,5 @@ impl Lookup {
         let finished = changes.wait_for(|progress| progress.answer.is_some());
         let progress = timeout(RESPONSE_TIMEOUT, finished).await.ok()?.ok()?;
         progress.answer.clone()
-    }
-
-    /// Waits for the lookup's answer however late it is, and returns whether the session should be checked again.
-    pub(crate) async fn needs_recheck(&self) -> bool {
-        let mut changes = self.0.subscribe();
-        let finished = changes.wait_for(|progress| progress.answer.is_some()).await;
-        finished.is_ok_and(|progress| progress.answer.as_ref().is_some_and(|answer| answer.needs_recheck))
     }
 }

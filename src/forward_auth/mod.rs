@@ -37,8 +37,8 @@ use tokio::time::Instant;
 use self::call_thread::CallThread;
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
-pub(crate) use self::lookup::Lookup;
-use self::lookup::{Answer, Attempt, RESPONSE_TIMEOUT};
+pub(crate) use self::deferred::FAILURE_TTL;
+use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;
 use self::refresh::Refresh;
@@ -117,8 +117,6 @@ pub struct ForwardAuth {
     permits: Permits,
     deferred_checks: DeferredChecks,
     cache: Cache<Cached>,
-    /// Whether a user was last identified too late. The key is the user, since a session's key changes with any cookie.
-    was_late: Cache<bool>,
     poll_results: PollResults,
     state: Mutex<State>,
 }
@@ -143,13 +141,11 @@ pub(crate) struct Identity {
     pub(crate) cookies: Vec<HeaderValue>,
     /// Whether this request caused the call, rather than using a cached or shared response.
     pub(crate) is_fresh: bool,
-    /// The lookup for which the request has waited in vain. Its call is still running.
-    pub(crate) overdue_lookup: Option<Lookup>,
 }
 
 impl Identity {
     fn without_call(user: AuthResult) -> Self {
-        Self { user, cookies: Vec::new(), is_fresh: false, overdue_lookup: None }
+        Self { user, cookies: Vec::new(), is_fresh: false }
     }
 }
 
@@ -209,7 +205,6 @@ impl ForwardAuth {
             permits: Permits::new(),
             deferred_checks: DeferredChecks::new(),
             cache: Cache::default(),
-            was_late: Cache::default(),
             poll_results: PollResults::default(),
             state: Mutex::default(),
         })
@@ -262,7 +257,6 @@ impl ForwardAuth {
             if let Some(user) = cached
                 && !is_revoked(&user.principal)
             {
-                self.record_lateness(&user, false);
                 return Identity::without_call(Ok(Some(user)));
             }
             if let Some(poll_key) = session.poll_key
@@ -310,17 +304,17 @@ impl ForwardAuth {
     /// Waits for the result of a lookup. `own_attempt` is the call that the waiting request has caused, if any.
     async fn wait_for(&self, session: &Session, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
         match lookup.answer().await {
-            Some(Answer { attempt, user, cookies, .. }) if own_attempt == Some(attempt) => {
+            Some(Answer { attempt, user, cookies }) if own_attempt == Some(attempt) => {
                 if let Ok(user) = &user {
                     self.poll_results.insert(session, user.clone());
                 }
-                Identity { user, cookies, is_fresh: true, overdue_lookup: None }
+                Identity { user, cookies, is_fresh: true }
             }
             Some(Answer { user, .. }) => Identity::without_call(user),
             None => {
                 self.lock().outage =
                     Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
-                Identity { overdue_lookup: Some(lookup.clone()), ..Identity::without_call(Err(Unavailable::Failed)) }
+                Identity::without_call(Err(Unavailable::Failed))
             }
         }
     }
@@ -338,6 +332,7 @@ impl ForwardAuth {
             Some(permit) => {
                 lookup.start();
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
+                self.deferred_checks.record_call(result.is_ok() && !lookup.is_overdue());
                 if let Some(permit) = permit {
                     permit.record(outcome(&result), self.lock().pending.len());
                 }
@@ -372,18 +367,7 @@ impl ForwardAuth {
         }
 
         let user = result.map(|response| response.user.clone()).map_err(|error| error.for_request());
-        let needs_recheck = matches!(&user, Ok(Some(user)) if self.record_lateness(user, lookup.is_overdue()));
-        lookup.finish(Answer { attempt, user, cookies, needs_recheck });
-    }
-
-    /// Records whether a user was identified too late. Returns `true` if they were, but not the time before.
-    fn record_lateness(&self, user: &Credential, is_late: bool) -> bool {
-        let key = Fingerprint::of(user.principal.bearer.subject.as_deref().unwrap_or_default());
-        let was_late = self.was_late.get(key).is_some_and(|was_late| *was_late);
-        if is_late != was_late {
-            self.was_late.insert(key, &Arc::new(is_late));
-        }
-        is_late && !was_late
+        lookup.finish(Answer { attempt, user, cookies });
     }
 
     /// Caches a response, unless that of a later call is already cached: calls for one session may overlap, and a slow

@@ -4,11 +4,9 @@
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
 //!
-//! If a session can't be checked, a stream of public topics is served anonymously. If the node skipped the check, or the
-//! application identifies the user too late, the check is [deferred](DeferredSessionCheck): the node asks the stream to reconnect
-//! once the application has a call to spare.
+//! If a session check gets no answer, a stream of public topics is served anonymously, and the check is
+//! [deferred](DeferredSessionCheck): the node asks the stream to reconnect once the application has a call to spare.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +19,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
 use tower::Service;
 
 use super::access::Caller;
@@ -34,8 +33,14 @@ use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
-use crate::forward_auth::{Arrival, ForwardAuth, Identity, Lookup, Session, Unavailable};
+use crate::forward_auth::{Arrival, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable};
 use crate::node::stream::{DeferredSessionCheck, PollToken};
+
+/// How long a stream whose call was late or has failed waits before it joins the queue of deferred checks.
+const DELAY_AFTER_FAILED_CALL: Duration = Duration::from_secs(30);
+
+// The queue must still remember the failure when the stream joins it.
+const _: () = assert!(DELAY_AFTER_FAILED_CALL.as_secs() < FAILURE_TTL.as_secs());
 
 /// Per-request state that authentication fills in, so that [`route`] can forward the application's cookies and retry a
 /// denied request.
@@ -46,10 +51,8 @@ struct SessionContext {
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
     /// stale, so a denial triggers a fresh check.
     cached_identity: OnceLock<(Session, Arc<Credential>)>,
-    /// Whether the forward-auth call for a stream was skipped because of overload.
-    is_call_skipped: AtomicBool,
-    /// Set if that call was skipped or is overdue.
-    deferred_check: OnceLock<DeferredSessionCheck>,
+    /// Why the session check of a stream got no answer, and the check that replaces it.
+    unanswered_check: OnceLock<(Unavailable, DeferredSessionCheck)>,
 }
 
 /// A request extension for a denied request that is retried after a fresh forward-auth check. It holds the user, or
@@ -70,8 +73,7 @@ pub(super) async fn route(
         body: body.clone(),
         cookies: Mutex::default(),
         cached_identity: OnceLock::new(),
-        is_call_skipped: AtomicBool::new(false),
-        deferred_check: OnceLock::new(),
+        unanswered_check: OnceLock::new(),
     });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
@@ -85,9 +87,13 @@ pub(super) async fn route(
         }
     }
 
-    // A stream that is served anonymously is not shed, so it doesn't lengthen the retry delay of others.
-    if context.is_call_skipped.load(Ordering::Relaxed) && response.extensions().get::<RetryLater>().is_some() {
-        app.node.overload().record_shed_stream();
+    // A stream that is served anonymously doesn't retry, so it delays neither the retries of others nor their leaves.
+    if response.extensions().get::<RetryLater>().is_some() {
+        match context.unanswered_check.get() {
+            Some((Unavailable::Overloaded, _)) => app.node.overload().record_shed_stream(),
+            Some((Unavailable::Unreachable, _)) => app.node.overload().expect_retry(),
+            Some((Unavailable::Failed, _)) | None => {}
+        }
     }
 
     for cookie in context.cookies.lock().drain(..) {
@@ -150,7 +156,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
     // The call is boxed, so that it doesn't make the future of every request larger.
     let check = Box::pin(forward_auth.identify(&session, will_retry, is_revoked));
-    let Identity { user, cookies, is_fresh, overdue_lookup } = match overload {
+    let Identity { user, cookies, is_fresh } = match overload {
         Some(overload) => overload.await_session_check(check).await,
         None => check.await,
     };
@@ -170,35 +176,31 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             context.body.record();
         }
 
-        let is_skipped = matches!(user, Err(Unavailable::Overloaded));
-        if kind.is_stream() && (is_skipped || overdue_lookup.is_some()) {
-            context.is_call_skipped.store(is_skipped, Ordering::Relaxed);
-            context.deferred_check.get_or_init(|| defer_check(app, forward_auth, overdue_lookup));
+        if kind.is_stream()
+            && let Err(cause) = user
+        {
+            context.unanswered_check.get_or_init(|| (cause, defer_check(app, forward_auth, cause)));
         }
     }
 
-    user.map_err(|unavailable| {
-        let mut wait = Duration::ZERO;
-        match (overload, unavailable) {
-            (Some(overload), Unavailable::Overloaded) => wait = overload.retry_delay(),
-            (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
-            (None, _) | (_, Unavailable::Failed) => {}
-        }
-
+    user.map_err(|cause| {
+        let wait = match overload {
+            Some(overload) if cause == Unavailable::Overloaded => overload.retry_delay(),
+            _ => Duration::ZERO,
+        };
         let detail = "The application can't check your session now. Try again in a moment.";
         Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
     })
 }
 
-/// Queues the session check of a stream. After an overdue call, the late answer decides whether the check is needed.
-fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, overdue_lookup: Option<Lookup>) -> DeferredSessionCheck {
+/// Queues the session check of a stream: at once if the node has skipped it, and otherwise after a delay.
+fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, cause: Unavailable) -> DeferredSessionCheck {
     let node = app.node.clone();
     let forward_auth = Arc::clone(forward_auth);
-    DeferredSessionCheck::due_after(async move {
-        if let Some(lookup) = overdue_lookup
-            && !lookup.needs_recheck().await
-        {
-            return false;
+    let is_skipped = cause == Unavailable::Overloaded;
+    DeferredSessionCheck::due_after(is_skipped, async move {
+        if !is_skipped {
+            sleep(DELAY_AFTER_FAILED_CALL).await;
         }
         forward_auth.wait_for_spare_call(|| node.overload().is_overloaded()).await;
 
@@ -207,7 +209,6 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, overdue_lookup: Optio
         if forward_auth.is_responding() {
             node.overload().unchecked_streams.record_progress();
         }
-        true
     })
 }
 
@@ -229,7 +230,7 @@ pub(super) fn deferred_session_check(caller: &Caller, parts: &Parts) -> Option<D
     if !matches!(caller, Caller::UnusableCookies(..)) || RequestKind::of(parts) == RequestKind::RawStream {
         return None;
     }
-    parts.extensions.get::<Arc<SessionContext>>()?.deferred_check.get().cloned()
+    parts.extensions.get::<Arc<SessionContext>>()?.unanswered_check.get().map(|(_, check)| check.clone())
 }
 
 /// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a

@@ -1,4 +1,4 @@
-//! Streams that name a presence topic, and are served anonymously until their [deferred session
+//! Streams that name a presence topic, and are served anonymously because the node has skipped their [session
 //! check](crate::forward_auth). Their users may be members who have reconnected, so leaves wait for those checks.
 //!
 //! The wait counts from when the queue of these streams began, and not from its oldest stream: a check can be deferred

@@ -205,7 +205,8 @@ impl Node {
             recheck_interval.map(Recheck::after)
         } else {
             deferred_session_check.map(|check| {
-                let guard = self.names_presence_topic(&selection).then(|| self.overload().unchecked_streams.track());
+                let delays_leaves = check.is_skipped && self.names_presence_topic(&selection);
+                let guard = delays_leaves.then(|| self.overload().unchecked_streams.track());
                 Recheck::for_deferred_session_check(check, guard)
             })
         };

@@ -27,25 +27,27 @@ const SSE_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How often a stream whose session check is due tries to ask its client, if the client couldn't reconnect at first.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A session check that the node has put off, because too many calls were waiting for the application, or its call is
-/// overdue. The subscriber is served anonymously, although they may be signed in.
+/// A session check that got no answer, and is to be repeated. The subscriber is served anonymously, although they may be
+/// signed in.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredSessionCheck {
+    /// Whether the node itself has skipped the check, because too many calls were waiting. Only such a check delays leaves.
+    pub(super) is_skipped: bool,
     is_due: watch::Receiver<bool>,
 }
 
 impl DeferredSessionCheck {
-    /// Creates a check that is due when `turn` returns `true`, and is cancelled if it returns `false`. `turn` runs in a task of
-    /// its own, so that a stalled stream can't hold up the checks behind it. The task ends early if the check is dropped.
-    pub(crate) fn due_after(turn: impl Future<Output = bool> + Send + 'static) -> Self {
+    /// Creates a check that is due when `turn` completes. `turn` runs in a task of its own, so that a stalled stream can't
+    /// hold up the checks behind it. The task ends early if the check is dropped.
+    pub(crate) fn due_after(is_skipped: bool, turn: impl Future<Output = ()> + Send + 'static) -> Self {
         let (sender, is_due) = watch::channel(false);
         tokio::spawn(async move {
             tokio::select! {
-                is_needed = turn => sender.send_modify(|is_due| *is_due = is_needed),
+                () = turn => sender.send_modify(|is_due| *is_due = true),
                 () = sender.closed() => {}
             }
         });
-        Self { is_due }
+        Self { is_skipped, is_due }
     }
 }
 
@@ -80,19 +82,15 @@ impl Recheck {
     }
 }
 
-/// Waits for the turn of a deferred session check, and makes its recheck due. Removes the recheck if the check is cancelled.
-/// Never completes if no check is waiting.
+/// Waits for the turn of a deferred session check, and makes its recheck due. Never completes if no check is waiting.
 pub(super) async fn wait_for_session_check(recheck: &mut Option<Box<Recheck>>) {
     let Some(Recheck { due: due @ None, deferred_session_check: Some(check), .. }) = recheck.as_deref_mut() else {
         return pending().await;
     };
 
-    // The wait is boxed to keep all other streams small.
-    if Box::pin(check.is_due.wait_for(|is_due| *is_due)).await.is_ok() {
-        *due = Some(Instant::now());
-    } else {
-        *recheck = None;
-    }
+    // The wait is boxed to keep all other streams small. It fails only when the runtime shuts down.
+    let _ = Box::pin(check.is_due.wait_for(|is_due| *is_due)).await;
+    *due = Some(Instant::now());
 }
 
 impl Stream {
@@ -167,7 +165,7 @@ mod tests {
     async fn a_deferred_session_check_waits_in_the_queue_and_is_cancelled_with_its_stream() {
         let hour = Duration::from_secs(3_600);
         let (mut queue_entry, turn) = oneshot::channel::<()>();
-        let check = DeferredSessionCheck::due_after(async { turn.await.is_ok() });
+        let check = DeferredSessionCheck::due_after(true, async { turn.await.expect("a turn") });
         let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
         timeout(hour, wait_for_session_check(&mut recheck)).await.expect_err("it has no turn");
         assert!(recheck.as_ref().is_some_and(|recheck| !recheck.is_due()));
@@ -177,12 +175,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deferred_session_check_triggers_a_reconnect_only_if_it_is_still_needed() {
-        for is_needed in [true, false] {
-            let check = DeferredSessionCheck::due_after(async move { is_needed });
-            let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
-            wait_for_session_check(&mut recheck).await;
-            assert_eq!(recheck.map(|recheck| recheck.is_due()), is_needed.then_some(true));
-        }
+    async fn a_deferred_session_check_is_due_at_its_turn() {
+        let check = DeferredSessionCheck::due_after(true, async {});
+        let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
+        wait_for_session_check(&mut recheck).await;
+        assert!(recheck.is_some_and(|recheck| recheck.is_due()));
     }
 }

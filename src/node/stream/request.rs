@@ -81,7 +81,7 @@ pub(crate) struct Subscriber {
     pub(crate) address: Option<SocketAddr>,
     /// The client whose CPU budget is charged for searching the stream's history.
     pub(crate) cpu_account: CpuAccount,
-    /// Set if the subscriber is served anonymously because the node didn't ask the application about their cookies.
+    /// Set if the subscriber is served anonymously because the check of their session got no answer.
     pub(crate) deferred_session_check: Option<DeferredSessionCheck>,
 }
 

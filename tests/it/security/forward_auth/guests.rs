@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, select_all};
 use reqwest::{Method, Response};
@@ -92,33 +92,75 @@ async fn users_served_as_guests_during_auth_overload_later_become_presence_membe
 }
 
 #[tokio::test]
-async fn after_a_slow_auth_call_a_signed_in_user_is_asked_to_reconnect_but_a_guest_is_not() {
+#[ignore = "slow"]
+async fn a_stream_is_checked_again_after_a_late_or_failed_call_but_not_after_a_timely_refusal() {
     let site = Site::with_public_room().await;
-    let guest = site.open_room_before_the_response("session=nobody").await;
-    let user = site.open_room_before_the_response("session=0").await;
+    let guest = site.open_room("session=nobody".to_owned()).await;
 
-    assert_asked_to_reconnect(user).await;
-    let _user = site.open_room("session=0".to_owned()).await;
-    wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
+    let began = Instant::now();
+    let mut unchecked = Vec::new();
+    for status in [502, 404] {
+        site.force_response(Some((status, "")));
+        unchecked.push(site.open_room(format!("session={status}")).await);
+    }
+    site.force_response(None);
+    for cookie in ["session=0", "late=nobody"] {
+        unchecked.push(site.open_room_before_the_response(cookie).await);
+    }
 
-    // If the guest had been queued too, they would have had their turn before the user.
+    for stream in unchecked {
+        assert_asked_to_reconnect(stream).await;
+        assert!(began.elapsed() >= Duration::from_secs(30));
+    }
+
+    // If the guest had been queued too, they would have had their turn before the others.
     site.assert_not_asked_to_reconnect(guest).await;
-
-    // The reconnect has identified the user in time, so a later overdue call is treated like the first.
-    assert_asked_to_reconnect(site.open_room_before_the_response("analytics=changed; session=0").await).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_user_whose_auth_calls_are_always_slow_is_asked_to_reconnect_only_once() {
+async fn a_failing_application_gets_two_checks_a_second_and_all_users_are_identified_after_its_return() {
+    const USERS: usize = 100;
+    const FAILED_RECHECKS: usize = 30;
     let site = Site::with_public_room().await;
-    site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
-    assert_asked_to_reconnect(site.open_room_before_the_response("session=0").await).await;
-    let second_stream = site.open_room_before_the_response("analytics=changed; session=0").await;
+    site.force_response(Some((502, "")));
 
-    // If the second stream had been queued, it would have had its turn before this user.
-    assert_asked_to_reconnect(site.open_room_before_the_response("session=1").await).await;
-    site.assert_not_asked_to_reconnect(second_stream).await;
+    // At the lowest rate, the failed rechecks take 15 s. At a rising rate, they would take 6 s.
+    let streams_by_user = RefCell::new([0; USERS]);
+    let rechecks = || streams_by_user.borrow().iter().filter(|streams| **streams > 1).count();
+    let scenario = async {
+        wait_until("the rechecks begin", async || (rechecks() > 0).then_some(())).await;
+        let (began, before) = (Instant::now(), rechecks());
+        wait_until("more rechecks fail", async || (rechecks() >= before + FAILED_RECHECKS).then_some(())).await;
+        assert!(began.elapsed() >= Duration::from_secs(10), "{:?}", began.elapsed());
+
+        site.force_response(None);
+        wait_until("all users are members", async || (site.room_members().await.len() == USERS).then_some(())).await;
+    };
+    let streams = &streams_by_user;
+    tokio::select! {
+        () = scenario => {}
+        _ = join_all((0..USERS).map(|user| site.open_page(user, move || streams.borrow_mut()[user] += 1))) => {
+            unreachable!("pages stay open")
+        }
+    }
+}
+
+#[tokio::test]
+async fn late_auth_calls_delay_no_leave() {
+    let site = Site::with_public_room().await;
+    let member = site.open_room("session=0".to_owned()).await;
+    wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
+
+    // If late calls delayed leaves, this mix of late and timely calls would keep the member for two minutes.
+    let mut unchecked = vec![site.open_room_before_the_response("session=late").await];
+    drop(member);
+    wait_until("the member leaves", async || {
+        unchecked.push(site.open_room_before_the_response(&format!("session=late{}", unchecked.len())).await);
+        site.open_room("session=nobody".to_owned()).await;
+        site.room_members().await.is_empty().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -212,22 +254,4 @@ async fn a_skipped_auth_check_counts_as_overload_only_if_its_stream_is_refused()
 
     request_streams("private").await;
     site.cluster.nodes[0].wait_for_log(SHEDDING_LOG).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_guest_stream_stays_open_while_the_auth_endpoint_is_down() {
-    let site = Site::with_public_room().await;
-    site.force_response(Some((502, "")));
-    let url = format!("{}/sse?topic=public", site.cluster.url(0));
-    let request = site.cluster.client.request(Method::GET, &url).header("cookie", "session=nobody");
-    let mut stream = request.timeout(Duration::from_secs(120)).send().await.expect("a response");
-
-    // A skipped session check would get its turn long before the second heartbeat.
-    let mut text = String::new();
-    while text.split_once("repl.ready").is_none_or(|(_, rest)| rest.matches("\n:").count() < 2) {
-        let chunk = stream.chunk().await.expect("the stream is readable").expect("the stream stays open");
-        text.push_str(&String::from_utf8_lossy(&chunk));
-    }
-    assert!(!text.contains("repl.move"), "{text}");
 }
