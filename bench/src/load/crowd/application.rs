@@ -29,6 +29,12 @@ use crate::wire::SERVER_NAME;
 /// How long a node may cache the application's answer about a session. The manual's auth route uses the same value.
 const CLAIMS_LIFE_SECONDS: i64 = 300;
 
+/// With [`Condition::SomeCallsSlow`], one call in this many is slow.
+const CALLS_PER_SLOW_CALL: usize = 50;
+
+/// A slow call takes this much longer, so a node stops waiting for it.
+const SLOW_CALL_DELAY: Duration = Duration::from_millis(3_500);
+
 #[derive(Debug)]
 pub(crate) struct Application {
     pub(crate) url: String,
@@ -51,9 +57,18 @@ pub(crate) struct Usage {
     pub(crate) longest_response_seconds: f64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Healthy,
+    /// The application is down, and its proxy answers 502.
+    Down,
+    SomeCallsSlow,
+}
+
 #[derive(Debug)]
 struct Queue {
     capacity: Capacity,
+    condition: Condition,
     /// When each worker will have finished its calls.
     busy_until: Vec<Instant>,
     usage: Usage,
@@ -77,6 +92,10 @@ impl Application {
             format!("http://{address}/auth")
         };
         Ok(Self { url, queue })
+    }
+
+    pub(crate) fn set_condition(&self, condition: Condition) {
+        lock(&self.queue).condition = condition;
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -115,21 +134,35 @@ impl fmt::Display for Capacity {
 
 impl Queue {
     fn new(capacity: Capacity, now: Instant) -> Self {
-        Self { capacity, busy_until: vec![now; capacity.workers], usage: Usage::default(), identified: HashSet::new() }
+        Self {
+            capacity,
+            condition: Condition::Healthy,
+            busy_until: vec![now; capacity.workers],
+            usage: Usage::default(),
+            identified: HashSet::new(),
+        }
     }
 
-    /// Gives a call to the worker that is free first, and returns when it will be answered.
-    fn push(&mut self, now: Instant) -> Instant {
-        let done = self.busy_until.iter_mut().min().expect("there is a worker");
-        *done = now.max(*done) + self.capacity.call_time(fastrand::f64());
+    /// Gives a call to the worker that is free first, and returns when it will be answered. Returns `None` while the
+    /// application is down.
+    fn push(&mut self, now: Instant) -> Option<Instant> {
+        let number = self.usage.calls;
         self.usage.calls += 1;
+        let delay = match self.condition {
+            Condition::Down => return None,
+            Condition::SomeCallsSlow if number.is_multiple_of(CALLS_PER_SLOW_CALL) => SLOW_CALL_DELAY,
+            Condition::SomeCallsSlow | Condition::Healthy => Duration::ZERO,
+        };
+
+        let done = self.busy_until.iter_mut().min().expect("there is a worker");
+        *done = now.max(*done) + self.capacity.call_time(fastrand::f64()) + delay;
         self.usage.longest_response_seconds = self.usage.longest_response_seconds.max((*done - now).as_secs_f64());
-        *done
+        Some(*done)
     }
 }
 
 async fn identify(State(queue): State<Arc<Mutex<Queue>>>, headers: HeaderMap) -> Result<String, StatusCode> {
-    let done = lock(&queue).push(Instant::now());
+    let done = lock(&queue).push(Instant::now()).ok_or(StatusCode::BAD_GATEWAY)?;
     sleep_until(done).await;
 
     let user = headers.get(COOKIE).and_then(|cookie| cookie.to_str().ok()?.strip_prefix("session="));
@@ -150,7 +183,7 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut queue = Queue::new(capacity, start);
-        assert_eq!([0, 0, 0, 0, 0, 10].map(|arrival| queue.push(at(arrival))), [1, 1, 2, 2, 3, 11].map(at));
+        assert_eq!([0, 0, 0, 0, 0, 10].map(|arrival| queue.push(at(arrival))), [1, 1, 2, 2, 3, 11].map(at).map(Some));
         assert_eq!(queue.usage, Usage { calls: 6, longest_response_seconds: 3.0 });
         assert_eq!(capacity.minimum_seconds(5), 3.0);
     }

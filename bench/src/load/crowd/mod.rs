@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-pub(crate) use self::application::{Application, Capacity, Usage};
+pub(crate) use self::application::{Application, Capacity, Condition, Usage};
 pub(crate) use self::backend::{Backend, Refusal};
 pub(crate) use self::presence::PresenceLog;
 pub(crate) use self::protocol::Protocol;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::run::{Run, require};
+use crate::load::crowd::Condition;
 use crate::systems::System;
 
 /// The node is paused when the number of new users divided by this have their streams.
@@ -24,6 +25,10 @@ pub(super) enum Disturbance {
     Pause,
     /// The leader's last follower stalls, crashes and returns.
     LostMajority,
+    /// The application behind `--auth-url` is down while the new users arrive.
+    Deployment,
+    /// A few calls to that application take longer than a node waits.
+    SlowCalls,
 }
 
 impl Disturbance {
@@ -33,12 +38,14 @@ impl Disturbance {
             Self::LostNode => "lost node",
             Self::Pause => "pause",
             Self::LostMajority => "lost majority",
+            Self::Deployment => "deployment",
+            Self::SlowCalls => "slow calls",
         }
     }
 
     pub(super) fn system(self) -> System {
         match self {
-            Self::Wave | Self::Pause => System::Repl,
+            Self::Wave | Self::Pause | Self::Deployment | Self::SlowCalls => System::Repl,
             Self::LostNode | Self::LostMajority => System::Repl3,
         }
     }
@@ -50,6 +57,8 @@ impl Disturbance {
             Self::LostNode => lost_node(run).await,
             Self::Pause => pause(run).await,
             Self::LostMajority => lost_majority(run).await,
+            Self::Deployment => deployment(run).await,
+            Self::SlowCalls => slow_calls(run).await,
         }
     }
 }
@@ -88,6 +97,20 @@ async fn lost_majority(run: &mut Run<'_>) -> Result<()> {
     run.cluster.kill(follower);
     sleep(run.seconds(2.0)).await;
     run.cluster.restart_in_background(follower)?;
+    run.send_new_users().await
+}
+
+async fn deployment(run: &Run<'_>) -> Result<()> {
+    let application = run.application.context("a deployment needs an application")?;
+    application.set_condition(Condition::Down);
+    run.send_new_users().await?;
+    sleep(run.seconds(25.0)).await;
+    application.set_condition(Condition::Healthy);
+    Ok(())
+}
+
+async fn slow_calls(run: &Run<'_>) -> Result<()> {
+    run.application.context("slow calls need an application")?.set_condition(Condition::SomeCallsSlow);
     run.send_new_users().await
 }
 

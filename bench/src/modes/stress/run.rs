@@ -32,7 +32,7 @@ pub(super) struct Run<'a> {
     workload: Workload,
     pub(super) cluster: &'a mut Cluster,
     pub(super) leader: usize,
-    application: Option<&'a Application>,
+    pub(super) application: Option<&'a Application>,
     pub(super) connected_users: Party,
     pub(super) new_users: Party,
     guests: Party,

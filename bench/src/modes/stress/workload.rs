@@ -142,9 +142,9 @@ impl Scenario {
 impl Workload {
     /// A value that occurs several times in a list is that much more likely.
     fn draw(random: &mut Rng) -> Self {
-        use Disturbance::{LostMajority, LostNode, Pause, Wave};
+        use Disturbance::{Deployment, LostMajority, LostNode, Pause, SlowCalls, Wave};
 
-        let disturbance = pick(random, &[Wave, Wave, Wave, Wave, LostNode, LostNode, Pause, LostMajority]);
+        let mut disturbance = pick(random, &[Wave, Wave, Wave, Wave, LostNode, LostNode, Pause, LostMajority]);
         let cores: Option<f64> = pick(random, &[Some(0.08), Some(0.15), Some(0.25), Some(0.5), None]);
         let tls = pick(random, &[None, None, None, Some(KeyType::Ecdsa), Some(KeyType::Rsa)]);
         let connected_users = pick(random, &[200, 500, 1_000]);
@@ -171,6 +171,10 @@ impl Workload {
         let (user_batch, rate_per_core) =
             if is_batched { (USER_BATCH, BATCHED_USER_MESSAGES_PER_CORE) } else { (1, USER_MESSAGES_PER_CORE) };
         let user_rate = personal_share * loaded_cores * rate_per_core;
+
+        if disturbance == Wave && application.is_some() {
+            disturbance = pick(random, &[Wave, Deployment, SlowCalls]);
+        }
 
         Self {
             disturbance,
@@ -242,6 +246,15 @@ mod tests {
         for seed in 1..100 {
             assert_eq!(draw(seed), draw(seed));
             assert_ne!(draw(seed), draw(seed + 1));
+        }
+    }
+
+    #[test]
+    fn the_application_is_disturbed_in_some_workloads_that_have_one() {
+        for disturbance in [Disturbance::Deployment, Disturbance::SlowCalls] {
+            let workloads = (1..100).map(|seed| Scenario::Drawn(seed).workload());
+            let disturbed: Vec<_> = workloads.filter(|workload| workload.disturbance == disturbance).collect();
+            assert!(!disturbed.is_empty() && disturbed.iter().all(|workload| workload.application.is_some()));
         }
     }
 }
