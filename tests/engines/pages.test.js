@@ -27,6 +27,21 @@ testInEachEngine("the README's page survives a restart of the broker, and repeat
   await waitForTexts(tab, 'pre', ['before\nafter\n'])
 })
 
+testInEachEngine('the page of the guide to sessions survives a restart of the broker', async (t, browser) => {
+  const {start} = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'start', 'publish')
+  const node = await Broker.start(t, '--auto-create')
+  const site = await startSite(t, {'/': substitute(/<pre>.*<\/script>/s.exec(start)[0], {7375: node.port})})
+  const tab = await browser.open(site)
+  await node.publish('news:ada', {value: 'before'})
+  await waitForTexts(tab, 'pre', ['before'])
+
+  await node.stop()
+  await failReconnections(node.port)
+  await node.run()
+  await node.publish('news:ada', {value: 'after'})
+  await waitForTexts(tab, 'pre', ['beforeafter'])
+})
+
 testInEachEngine('the first application shows cases live, also after a restart of the broker', async (t, browser) => {
   const {url, startBroker} = await createFirstApplication(t)
   const broker = await startBroker()
