@@ -113,6 +113,8 @@ async function* chunks(url, headers, idleTimeoutMs, signal) {
   const xhr = new XMLHttpRequest()
   const abort = () => xhr.abort()
   xhr.open('GET', url)
+  // This header tells the node that no early heartbeats are needed.
+  xhr.setRequestHeader('Content-Language', 'x-console')
   for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value)
   xhr.send()
   signal?.addEventListener('abort', abort)

@@ -53,6 +53,7 @@ mod startup_gate;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod webkit;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::access::Caller;
 use super::limits::{Limit, RateLimitKey, Remote};
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
-use super::{App, ErrorCode, Problem, session};
+use super::{App, ErrorCode, Problem, session, webkit};
 use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
@@ -30,6 +30,7 @@ pub(super) struct Requester {
     /// doesn't need them.
     pub(super) connection: Option<ConnectionAdmission>,
     deferred_session_check: Option<DeferredSessionCheck>,
+    needs_early_heartbeats: bool,
 }
 
 impl FromRequestParts<Arc<App>> for Requester {
@@ -51,13 +52,15 @@ impl Requester {
         }
 
         let deferred_session_check = session::deferred_session_check(&caller, parts);
+        let kind = RequestKind::of(parts);
         Self {
             caller,
-            kind: RequestKind::of(parts),
+            kind,
             is_service,
             remote,
             connection: parts.extensions.get().cloned(),
             deferred_session_check,
+            needs_early_heartbeats: kind.is_stream() && webkit::may_be_webkit_fetch(&parts.headers),
         }
     }
 
@@ -92,6 +95,7 @@ impl Requester {
             address,
             cpu_account: self.cpu_account(),
             deferred_session_check: self.deferred_session_check.clone(),
+            needs_early_heartbeats: self.needs_early_heartbeats,
         }
     }
 

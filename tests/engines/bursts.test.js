@@ -25,7 +25,7 @@ testInEachEngine('a busy page gets the last message of each burst without later 
       const node = await (hasTls ? startTlsNode(t, writeCertificate(t), ...QUIET_NODE) : Broker.start(t, ...QUIET_NODE))
       const reader = await openReader(browser, site, {url: node.url, transport: 'stream', busyMs: 30, ...options}, place)
 
-      await publishBursts(node, reader.waitForValues)
+      await publishBursts(t, (value) => node.publish('news', {value}), reader.waitForValues)
       assert.deepEqual(await reader.seen('errors'), [])
       await reader.tab.close()
     })

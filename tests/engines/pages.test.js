@@ -76,7 +76,8 @@ testInEachEngine("the console's live view shows the last message of each burst",
   })
 
   // The newest message is the first row.
-  await publishBursts(node, (values) => waitForTexts(tab, '.tail li:first-child summary code', [`${values.at(-1)}`]))
+  const publish = (value) => node.publish('news', {value})
+  await publishBursts(t, publish, (values) => waitForTexts(tab, '.tail li:first-child summary code', [`${values.at(-1)}`]))
 })
 
 function waitForTexts(tab, selector, texts) {

@@ -6,6 +6,7 @@ mod browser;
 mod compression;
 mod connections;
 mod console;
+mod early_heartbeats;
 mod echoes;
 mod fuzz;
 mod gaps;

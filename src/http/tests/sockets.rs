@@ -42,9 +42,12 @@ impl Server {
     }
 
     pub(super) async fn with_stream_runtime(limits: Limits, tls: Option<Acceptor>, stream_runtime: Handle) -> Self {
+        Self::serving(app(Options::default()).await, limits, tls, stream_runtime).await
+    }
+
+    pub(super) async fn serving(app: App, limits: Limits, tls: Option<Acceptor>, stream_runtime: Handle) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let app = app(Options::default()).await;
         let (metrics, stop) = (app.metrics.clone(), app.stop.clone());
         let (gate, api) = (StartupGate::new(&app.options), Api::new(app));
         gate.open(api.clone());

@@ -162,7 +162,10 @@ impl Stream {
     pub(super) fn keep_alive(&mut self) {
         self.cut_if_topic_never_created();
         if self.heartbeat_due() <= Instant::now() {
+            let early_heartbeat = self.early_heartbeat;
             let resume_at = match self.phase {
+                // An early heartbeat is always a comment, which is the cheapest to write.
+                Phase::Live if early_heartbeat.is_pending() => None,
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
                 Phase::Waiting { .. } | Phase::TopicSearch(_) | Phase::History { .. } => None,
             };
@@ -174,6 +177,7 @@ impl Stream {
                 None => self.queue(frame::COMMENT.as_bytes().into()),
             }
             self.last_sent = Instant::now();
+            self.early_heartbeat = early_heartbeat.after_heartbeat();
         }
         self.reset_timer();
     }

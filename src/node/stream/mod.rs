@@ -44,6 +44,7 @@ use self::auth::{ActiveAuth, wait_for_revocation};
 use self::backlog::Replay;
 pub(super) use self::cache::FrameCache;
 use self::ending::EndState;
+use self::heartbeat::EarlyHeartbeat;
 pub(crate) use self::hub::HubStreamRequest;
 use self::hub::HubStreamState;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
@@ -112,6 +113,7 @@ pub struct Stream {
     /// The queued events, which are sent before anything else.
     output_queue: Queue,
     last_sent: Instant,
+    early_heartbeat: EarlyHeartbeat,
     /// Fires at the next heartbeat, recheck or deadline.
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
@@ -185,7 +187,8 @@ impl Node {
             has_detailed_gaps,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, cpu_account, deferred_session_check } = subscriber;
+        let Subscriber { auth, key, allowed, address, cpu_account, deferred_session_check, needs_early_heartbeats } =
+            subscriber;
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
@@ -212,6 +215,9 @@ impl Node {
         };
 
         let known_versions = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
+        // The end of a poll's response releases whatever its client holds back.
+        let early_heartbeat =
+            if needs_early_heartbeats && poll.is_none() { EarlyHeartbeat::Done } else { EarlyHeartbeat::Never };
         let last_sent = Instant::now();
         let mut stream = Stream {
             node: self.clone(),
@@ -232,6 +238,7 @@ impl Node {
             has_detailed_gaps,
             output_queue: Queue::new(),
             last_sent,
+            early_heartbeat,
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
             registration,
@@ -383,12 +390,16 @@ impl Stream {
     fn queue(&mut self, chunk: Chunk) {
         if !self.end_state.has_ended() {
             self.output_queue.push(chunk);
+            self.early_heartbeat = self.early_heartbeat.after_event();
         }
     }
 
     fn record_sent(&mut self, chunk: Chunk) -> Chunk {
         self.last_sent = Instant::now();
         self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
+        if self.early_heartbeat.is_pending() {
+            self.reset_timer();
+        }
         chunk
     }
 
@@ -403,6 +414,8 @@ impl Stream {
     }
 
     async fn wait_for_live_events(&mut self, connection: Option<&Arc<dyn Sink>>) -> Result<(), ReadError> {
+        // A write group doesn't wake this task, which therefore couldn't schedule an early heartbeat.
+        let connection = connection.filter(|_| self.early_heartbeat == EarlyHeartbeat::Never);
         let auth = self.auth.as_deref();
         let record = &self.registration.record;
         let sink = move || -> Option<Box<dyn Sink>> {

@@ -83,6 +83,8 @@ pub(crate) struct Subscriber {
     pub(crate) cpu_account: CpuAccount,
     /// Set if the subscriber is served anonymously because the check of their session got no answer.
     pub(crate) deferred_session_check: Option<DeferredSessionCheck>,
+    /// Whether the client may hold back the last bytes that it has received until more arrive.
+    pub(crate) needs_early_heartbeats: bool,
 }
 
 /// Where a stream starts.

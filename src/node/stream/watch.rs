@@ -145,6 +145,7 @@ impl Stream {
             let mut head = String::new();
             frame::event_head("repl.presence", self.cursor(), &mut head);
             self.output_queue.push_member_list(head.as_bytes().into(), list);
+            self.early_heartbeat = self.early_heartbeat.after_event();
         }
     }
 

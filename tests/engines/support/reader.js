@@ -2,7 +2,7 @@
 import {untilEqual} from '../../browser/support/until.js'
 import {startSite} from './site.js'
 
-/** No heartbeat comes during a test, so nothing but the client can deliver a message that the browser holds back. */
+/** No regular heartbeat comes during a test, so none can release a message that the browser holds back. */
 export const QUIET_NODE = ['--auto-create', '--keep-alive', '1h', '--max-messages', '100000']
 
 /** Runs in a page or in a worker. It passes each event to `record`, and resolves when the subscription is live. */
