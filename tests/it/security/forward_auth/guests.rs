@@ -137,12 +137,16 @@ async fn a_failing_application_gets_two_checks_a_second_and_all_users_are_identi
         site.force_response(None);
         wait_until("all users are members", async || (site.room_members().await.len() == USERS).then_some(())).await;
     };
-    let streams = &streams_by_user;
+
+    // The pages open in turn, since a node on busy cores would shed a burst of them.
+    let (site, streams) = (&site, &streams_by_user);
+    let pages = (0..USERS).map(|user| async move {
+        wait_until("the page's turn", async || (!streams.borrow()[..user].contains(&0)).then_some(())).await;
+        site.open_page(user, || streams.borrow_mut()[user] += 1).await;
+    });
     tokio::select! {
         () = scenario => {}
-        _ = join_all((0..USERS).map(|user| site.open_page(user, move || streams.borrow_mut()[user] += 1))) => {
-            unreachable!("pages stay open")
-        }
+        _ = join_all(pages) => unreachable!("pages stay open"),
     }
 }
 
