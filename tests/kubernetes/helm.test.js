@@ -130,7 +130,8 @@ test('an installation of the chart keeps every message through all procedures of
     await operator.run('kubectl delete pvc data-repl-0 data-repl-1 --wait=false', 'kubectl delete pod repl-0 repl-1')
     await untilAlert('ReplNoLeader')
 
-    await operator.run(STEPS.defineMaintenance, 'SURVIVOR=repl-2', STEPS.previewRecovery, STEPS.recover)
+    const preview = `${STEPS.previewRecovery.trimEnd()} || [ $? = 2 ]`
+    assert.match(await operator.run(STEPS.defineMaintenance, 'SURVIVOR=repl-2', preview, STEPS.recover), /keeps the data up to.*nothing was changed/s)
     await install()
     await operator.untilVoters(3)
     await traffic.checkNewCluster(traffic.acknowledged.length)
