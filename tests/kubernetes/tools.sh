@@ -2,7 +2,7 @@
 # Sourced after tests/verify/suite.sh: the tools of the tests in this folder, and where `setup` installs them.
 
 KUBERNETES_PREFIX=$TARGET/kubernetes
-KUBERNETES_PACKAGES=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4 traefik=3.7.1)
+KUBERNETES_PACKAGES=(kubernetes-{server,node,client}'=1.34.3' etcd=3.4.16 coredns=1.8.4 traefik=3.7.1)
 # These are unpacked, since installing them would add services to the machine.
 CONTAINERD_ROOT=$TARGET/containerd
 CONTAINERD_PACKAGES=(containerd containernetworking-plugins nftables libnftables1)
