@@ -99,7 +99,7 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     })
   }
 
-  await t.test("behind resumingFetch, the AI SDK's Responses provider reports a topic that has failed before its first event", async (t) => {
+  await t.test("behind resumingFetch, the AI SDK's Responses provider and AG-UI report a topic that has failed before its first event", async (t) => {
     await assert.rejects(pipe(client, 'early', Promise.reject(new Error('Overloaded'))))
     const route = createServer(async (_, reply) => {
       const {status, headers, body} = await response(client, 'early')
@@ -108,10 +108,16 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     await once(route.listen(0, '127.0.0.1'), 'listening')
     t.after(() => route.close().closeAllConnections())
 
-    const sdk = createOpenAI({apiKey: 'mock', baseURL: `http://127.0.0.1:${route.address().port}`, fetch: resumingFetch})
+    const url = `http://127.0.0.1:${route.address().port}`
+    const sdk = createOpenAI({apiKey: 'mock', baseURL: url, fetch: resumingFetch})
     const errors = []
     await streamText({model: sdk.responses('mock'), prompt: 'Hello', maxRetries: 0, onError: ({error}) => errors.push(error)}).consumeStream()
     assert.match(errors.map((error) => error.message ?? JSON.stringify(error)).join(), /Overloaded/)
+
+    const {HttpAgent} = await import('@ag-ui/client')
+    const reported = []
+    await new HttpAgent({url, fetch: resumingFetch}).runAgent({}, {onRunErrorEvent: ({event}) => void reported.push(event.message)})
+    assert.match(reported.join(), /Overloaded/)
   })
 
   await t.test("the turns of Anthropic's tool runner are read, with the names of their events", async () => {

@@ -67,9 +67,9 @@ export async function relay(
 
       text += encodeEvent({type: event.type, data: event.data})
       // If `response` doesn't know the reader's protocol, it repeats the error without the fields for AG-UI. That event
-      // is written here, since a cut connection could lose it.
+      // is written here, since a cut connection could lose it. AG-UI's own client would reject it.
       const isFirstOfTwo = error && type === 'RUN_ERROR' && name && (isEndMarked || !hasEvent)
-      if (isFirstOfTwo) text += encodeEvent({type: event.type, data: JSON.stringify({error})})
+      if (isFirstOfTwo && !route.asksForEvents) text += encodeEvent({type: event.type, data: JSON.stringify({error})})
       // The comment makes Google's SDK throw, as in the response itself.
       text += COMMENT
       hasEnded = true

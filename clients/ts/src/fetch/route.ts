@@ -21,6 +21,8 @@ const REJECTED = 'resume-rejected'
 
 /** The application's route for one run. It sends the requests, and counts their failures. */
 export interface Route {
+  /** Whether the request names Server-Sent Events in `Accept`, as AG-UI's client does, and the AI SDK's providers don't. */
+  readonly asksForEvents: boolean
   /** Sends the caller's request, and repeats it until the route responds. */
   start(): Promise<Response>
   /**
@@ -83,6 +85,8 @@ export function createRoute(
   }
 
   return {
+    asksForEvents: request.headers.get('Accept') === 'text/event-stream',
+
     async start() {
       const ageMs = stopwatch(systemClock)
       for (;;) {
