@@ -116,6 +116,11 @@ impl Health {
         }
     }
 
+    /// Whether writes fail, and a finding says so. A node that merely awaits its leader reports no outage.
+    pub(crate) fn reports_outage(&self) -> bool {
+        !self.writable && self.findings.iter().any(|finding| finding.code.is_outage())
+    }
+
     pub(crate) fn has(&self, code: FindingCode) -> bool {
         self.findings.iter().any(|finding| finding.code == code)
     }

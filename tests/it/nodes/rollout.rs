@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::support::cluster::{Cluster, ClusterView, FsyncFaults, Node, STABLE_LEADER, wait_until};
 use crate::support::health::at;
+use crate::support::program::{repl, run_command};
 
 fn voters(view: &ClusterView) -> Vec<u64> {
     view.ids(|member| member.role != "learner")
@@ -165,4 +166,8 @@ async fn a_restarted_node_that_the_leader_has_not_reached_yet_reports_a_warning_
     cluster.nodes[restarted].wait_for_log("has no link with the leader yet").await;
     let health = cluster.client.get(cluster.url(restarted), "/cluster").await.json()["health"].take();
     assert_eq!((&health["status"], &health["summary"]), (&json!("warning"), &json!("This node can't write yet.")));
+
+    // A monitor that knows only this node has no ready server.
+    let check = run_command(repl(&["check", "--server", cluster.url(restarted)])).await;
+    assert_eq!(check.status.code(), Some(2), "{check:?}");
 }

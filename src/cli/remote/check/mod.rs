@@ -213,7 +213,7 @@ fn check_error(
     match error {
         error if error.tls_fault() == Some(TlsFault::Expired) => Some(certificates::expired(server)),
         ClientError::Problem { .. } => cluster
-            .is_none_or(|cluster| health::of(cluster).writable)
+            .is_none_or(|cluster| !health::of(cluster).reports_outage())
             .then(|| Finding::new(level, format!("{server} is not ready: {error}"))),
         _ if cluster.is_some_and(|cluster| verdict::reports_down(cluster, thresholds, &server.to_string())) => None,
         ClientError::Timeout(_) => Some(Finding::new(level, format!("{error} from {server}"))),
