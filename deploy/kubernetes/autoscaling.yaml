@@ -41,7 +41,7 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
-      # The sum of preStop, --drain-window-max (25 s) and the rest of the shutdown.
+      # The sum of preStop, --drain-window-max (25s) and the rest of the shutdown.
       terminationGracePeriodSeconds: 75
       # The voters count too, so that a failed machine takes as few streams with it as possible.
       topologySpreadConstraints:

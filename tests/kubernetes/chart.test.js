@@ -47,6 +47,12 @@ test('settings of every type reach the node unchanged, and null removes a defaul
   assert.doesNotMatch(rendered, /REPL_TOKEN_SECRET_FILE/)
 })
 
+test("the pods' URLs and their time to stop follow the settings", () => {
+  const rendered = render({ephemeral: {enabled: true}, settings: {'tls-cert': '/etc/repl/tls.crt', 'drain-window-max': '1m30s'}})
+  assert.deepEqual(rendered.match(/(?<=REPL_ADVERTISE, value: ")\w+/g), ['https', 'https'])
+  assert.deepEqual(rendered.match(/(?<=terminationGracePeriodSeconds: )\d+/g), ['140', '140'])
+})
+
 test('a release has no Secret, and no object or selector with the name of another release', () => {
   const enabled = {enabled: true}
   const rendered = render({ephemeral: enabled, backup: enabled, networkPolicy: enabled, ingress: {...enabled, host: 'a.example'}}, 'events')

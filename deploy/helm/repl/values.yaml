@@ -16,6 +16,7 @@ existingSecret: ""
 voters: 3
 
 # The volume of each voter. Kubernetes doesn't allow changes of these in an existing StatefulSet.
+# With another size, also change `max-total-bytes` in `settings`.
 storage:
   size: 10Gi
   # Default: the cluster's default storage class.

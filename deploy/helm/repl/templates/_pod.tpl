@@ -3,6 +3,8 @@
 
 {{- define "repl.image" }}{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | toYaml }}{{ end }}
 
+{{- define "repl.scheme" }}{{ get (.Values.settings | default dict) "tls-cert" | empty | ternary "http" "https" }}{{ end }}
+
 {{- define "repl.maxEphemeral" }}{{ .Values.ephemeral.maxReplicas | default (sub 30 .Values.voters) }}{{ end }}
 
 {{- /* The fields that all pods share. With repl.containerSecurity, they pass the Pod Security Standard `restricted`. */}}
@@ -37,8 +39,9 @@ securityContext:
 {{- /* The fields that the pods of voters and of ephemeral nodes share. */}}
 {{- define "repl.nodePod" -}}
 {{ include "repl.pod" . }}
-# The sum of preStop, --drain-window-max (25 s) and the rest of the shutdown.
-terminationGracePeriodSeconds: 75
+{{- $drainWindow := get (.Values.settings | default dict) "drain-window-max" | default "25s" | toString | replace " " "" }}
+# The sum of preStop, --drain-window-max ({{ $drainWindow }}) and the rest of the shutdown.
+terminationGracePeriodSeconds: {{ mustToDate "2006 MST" "1970 UTC" | mustDateModify $drainWindow | unixEpoch | add 50 }}
 {{- range $field := list "nodeSelector" "affinity" "priorityClassName" }}
 {{- with get $.Values.scheduling $field }}
 {{ $field }}: {{ toJson . }}

@@ -39,7 +39,7 @@ spec:
             - {name: REPL_JOIN, value: {{ $name }}-peers}
             # With IPv6, put $(POD_IP) in brackets.
             - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
-            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default "http://$(POD_IP):7375" | quote }}}
+            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default (printf "%s://$(POD_IP):7375" (include "repl.scheme" .)) | quote }}}
             {{- include "repl.settings" . | nindent 12 }}
           resources: {{- toYaml .Values.ephemeral.resources | nindent 12 }}
       volumes:

@@ -83,7 +83,7 @@ spec:
             {{- end }}
             - {name: REPL_ADVERTISE_PEER, value: $(POD_NAME).{{ $name }}-peers}
             # The URL at which clients reach this node. If they connect from outside the cluster, set the external one.
-            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default (printf "http://$(POD_NAME).%s-peers.$(POD_NAMESPACE).svc:7375" $name) | quote }}}
+            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default (printf "%s://$(POD_NAME).%s-peers.$(POD_NAMESPACE).svc:7375" (include "repl.scheme" .) $name) | quote }}}
             {{- include "repl.settings" . | nindent 12 }}
           # If you set REPL_MAX_CONNECTIONS, set the memory limit to 1 GiB plus 300 KiB for each connection (docs/security.md).
           resources: {{- toYaml .Values.resources | nindent 12 }}
