@@ -32,10 +32,8 @@ export class Chat {
     chat.page = await browse(t, url.href)
     chat.page.on('request', (request) => request.method() === 'POST' && !request.url().endsWith('/stop') && chat.posted.add(request.url()))
     chat.page.on('pageerror', (error) => (chat.#failure ??= error))
-    chat.page.on('dialog', (dialog) => {
-      chat.toolCalls.push('askCity')
-      return dialog.accept('Oslo')
-    })
+    await chat.page.addInitScript(answerPrompts)
+    await chat.page.evaluate(answerPrompts)
     await chat.until('the page', () => true)
     return chat
   }
@@ -83,9 +81,18 @@ export class Chat {
   /** What the model, the tools and the page have seen, apart from ids and times. */
   async record() {
     const {messages} = await this.until('the page', () => true)
+    const pageToolCalls = await this.page.evaluate(() => JSON.parse(sessionStorage.pageToolCalls ?? '[]'))
     // Tools that are called together run in any order.
-    const seen = {messages, requests: this.requests, toolCalls: this.toolCalls.toSorted()}
+    const seen = {messages, requests: this.requests, toolCalls: [...this.toolCalls, ...pageToolCalls].toSorted()}
     const text = JSON.stringify(seen, (key, value) => (VARYING.test(key) && !/^call-/.test(value) ? undefined : value))
     return JSON.parse(text.replaceAll(this.name, 'chat'))
+  }
+}
+
+/** Runs in the page, whose tool calls `prompt`. A real dialog that opens during a reload can't be answered, and blocks the page. */
+function answerPrompts() {
+  window.prompt = () => {
+    sessionStorage.pageToolCalls = JSON.stringify([...JSON.parse(sessionStorage.pageToolCalls ?? '[]'), 'askCity'])
+    return 'Oslo'
   }
 }
