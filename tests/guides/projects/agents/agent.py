@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncIterator
 from typing import Any
 
+import aiosqlite
 import httpx
 from fastapi.encoders import jsonable_encoder
 from langchain_core.tools import tool
@@ -60,8 +61,9 @@ graph = build_graph()
 
 async def run_graph(body: dict[str, Any]) -> AsyncIterator[str]:
     start = Command(**body["command"]) if body.get("command") else body["input"]
-    # Both backends share the threads.
-    async with AsyncSqliteSaver.from_conn_string(f"{body['config']['configurable']['thread_id']}.db") as saver:
+    # Both backends share the threads. Without autocommit, a run that is closed while it saves can leave the file locked.
+    async with aiosqlite.connect(f"{body['config']['configurable']['thread_id']}.db", isolation_level=None) as database:
+        saver = AsyncSqliteSaver(database)
         events = graph.compile(checkpointer=saver).astream(start, body["config"], stream_mode=["values", "messages"])
         async for name, data in events:
             yield f"event: {name}\ndata: {json.dumps(jsonable_encoder(data))}\n\n"
