@@ -111,6 +111,8 @@ export function openStream(
   let dispatcher = createDispatcher(owner.restart)
   const abort = new AbortController()
   const {signal} = abort
+  // This is decided now, since a replaced stream that reconnects by itself in the meantime clears its `shownState`.
+  const freesMemory = replaces.some(({shownState}) => shownState)
 
   let connection: Connection | undefined
   /** The subscriber's start time from which the connection was requested. It is unset when resuming from a cursor. */
@@ -151,7 +153,7 @@ export function openStream(
   }
 
   /** Whether this stream replaces a working one only to free the memory of its `XMLHttpRequest`. */
-  const isRenewal = (): boolean => stream.replaces.some((replaced) => replaced.shownState && isLive(replaced))
+  const isRenewal = (): boolean => freesMemory && stream.replaces.some(isLive)
 
   /**
    * Prepares the next connection, and returns its path. It resumes from the oldest cursor of all subscribers. Those
@@ -421,8 +423,8 @@ export function openStream(
     takeOver() {
       const {cursor} = stream.positions
       for (const replaced of stream.replaces) {
+        stream.shownState ??= freesMemory && isLive(replaced) ? replaced.state : replaced.shownState
         replaced.close()
-        stream.shownState ??= replaced.shownState
 
         // Keep the dispatcher that has more subscribers, and move the other one's into it, which is less work.
         let smaller = replaced.dispatcher

@@ -139,6 +139,39 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     expect(await page.evaluate('({values, states})')).toEqual({values: [...numbers, numbers.length], states: []})
   })
 
+  test('a renewal changes no state, although the old request fills up and is repeated meanwhile', async () => {
+    const node = await startNode('--auto-create')
+    const holdSecondRequest = `Error.prototype.line = 1
+      XMLHttpRequest = class extends XMLHttpRequest {
+        send() {
+          if (requests.length === 2) globalThis.release = () => super.send()
+          else super.send()
+        }
+      }`
+    const page = await openClient(node, `{transport: 'stream', answerMs: 50_000}`, holdSecondRequest)
+    await page.evaluate(
+      `client.subscribe('news', ({value}) => values.push(value.number ?? value)).ready.then(() => (states.length = 0))`,
+    )
+    const streamIds = async (): Promise<unknown[]> =>
+      (await node.get('/streams')).streams.map(({id}: {id: unknown}) => id)
+    const [first] = await streamIds()
+
+    const sent: unknown[] = await publishChars(node, 1.1 * XHR_CHARS_MAX)
+    await until('the repeated request', async () => (await streamIds()).some((id) => id !== first))
+    await node.publish('news', {value: 'live again'})
+    await page.waitForFunction(`values.includes('live again') && requests.length > 2`)
+
+    const replaced = await streamIds()
+    await page.evaluate('release()')
+    await until('the renewal', async () => {
+      const ids = await streamIds()
+      return ids.length === 1 && !replaced.includes(ids[0])
+    })
+    await node.publish('news', {value: 'last'})
+    await page.waitForFunction(`values.includes('last')`)
+    expect(await page.evaluate('({values, states})')).toEqual({values: [...sent, 'live again', 'last'], states: []})
+  })
+
   test('a renewal loses no message of a topic that keeps none, although the old response lags', async () => {
     const node = await startNode('--auto-create', '--max-messages', '0')
     const delayFirstResponse = `Error.prototype.line = 1
