@@ -176,12 +176,13 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
         let kept_warning = backup.protect(file, if_newer)?;
         drop(progress);
         if let Some(warning) = &kept_warning {
+            // The kept file's new name must be durable before the rename takes its old one.
+            sync_parent(file)?;
             report::notice("backup", warning);
         }
 
         fs::rename(&unfinished, file)?;
-        let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-        File::open(directory)?.sync_all()?;
+        sync_parent(file)?;
         Ok((backup, kept_warning))
     })();
     if written.is_err() {
@@ -189,6 +190,11 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
         let _ = fs::remove_file(&unfinished);
     }
     written
+}
+
+fn sync_parent(file: &Path) -> io::Result<()> {
+    let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    File::open(directory)?.sync_all()
 }
 
 fn warn_of(BackupReport { missing_messages, is_recent }: BackupReport) {
