@@ -56,7 +56,9 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog,
     let segment = *recovered.segments.keys().next_back().expect("a log has a segment");
     let end = LogOffset { segment, bytes: recovered.last_segment_bytes };
     let synced_offset_file = match synced_offset_file {
-        Some((mut synced_offset_file, _)) => {
+        Some((synced_offset_file, _)) => {
+            // After a kill, the newer line may not be on disk yet, and the older one is about to be overwritten.
+            synced_offset_file.sync()?;
             synced_offset_file.record(end)?;
             synced_offset_file
         }

@@ -5,12 +5,12 @@
 //! ```
 //!
 //! This offset reveals that the end of a segment, or the newest segment, is missing. It is written after each fsync
-//! of the log, but its own file is synced only when a new segment begins. This offset is therefore never ahead of the
-//! log. It lags behind by at most one write after a process crash, and by a few seconds after a power cut. It can
+//! of the log, but its own file is synced only at startup and when a new segment begins. This offset is never ahead of
+//! the log. It lags behind by at most one write after a process crash, and by a few seconds after a power cut. It can
 //! lag further if the disk is full, because an update that fails for lack of space is skipped.
 //!
-//! The file has two lines, which are overwritten in turn. A crash can damage only one of them, and an update needs no
-//! additional disk space.
+//! The file has two lines, so an update needs no additional disk space. One line is synced, and is left alone until the
+//! other is synced too. A power cut can therefore damage only one of them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -47,8 +47,8 @@ impl LogOffset {
 pub(super) struct SyncedOffsetFile {
     file: File,
     path: PathBuf,
-    /// Which of the file's two lines to overwrite next: 0 or 1. They alternate, so that a crash can damage only one.
-    next_line_index: usize,
+    /// Which of the file's two lines is overwritten: 0 or 1.
+    unsynced_line: usize,
 }
 
 impl SyncedOffsetFile {
@@ -65,14 +65,14 @@ impl SyncedOffsetFile {
             Err(error) => return Err(LogError::io("open", &path)(error)),
         };
 
-        // The valid line with the higher offset is the newer one. The other line is overwritten next.
+        // The valid line with the higher offset is the newer one. The other line is the one to overwrite.
         let bytes = fs::read(&path).map_err(LogError::io("read", &path))?;
         let lines = bytes.chunks(LINE_BYTES).take(2).enumerate();
         let offsets = lines.filter_map(|(number, line)| Some((LogOffset::parse(line)?, number)));
         let Some((offset, number)) = offsets.max() else {
             return Err(LogError::Damaged { file: path, offset: 0, what: "neither line is valid" });
         };
-        Ok(Some((Self { file, path, next_line_index: 1 - number }, offset)))
+        Ok(Some((Self { file, path, unsynced_line: 1 - number }, offset)))
     }
 
     /// Creates the file, durably.
@@ -81,22 +81,25 @@ impl SyncedOffsetFile {
         let write = |out: &mut File| -> io::Result<()> { write!(out, "{0}{0}", offset.to_checksummed_line()) };
         write_atomically(&path, write).map_err(LogError::io("write", &path))?;
         let file = OpenOptions::new().write(true).open(&path).map_err(LogError::io("open", &path))?;
-        Ok(Self { file, path, next_line_index: 0 })
+        Ok(Self { file, path, unsynced_line: 0 })
     }
 
     /// Records that the log is on disk up to this offset.
-    pub(super) fn record(&mut self, offset: LogOffset) -> Result<(), LogError> {
-        let at = self.next_line_index * LINE_BYTES;
-        self.file
-            .write_all_at(offset.to_checksummed_line().as_bytes(), at as u64)
-            .map_err(LogError::io("write", &self.path))?;
-        self.next_line_index = 1 - self.next_line_index;
-        Ok(())
+    pub(super) fn record(&self, offset: LogOffset) -> Result<(), LogError> {
+        let at = self.unsynced_line * LINE_BYTES;
+        let line = offset.to_checksummed_line();
+        self.file.write_all_at(line.as_bytes(), at as u64).map_err(LogError::io("write", &self.path))
     }
 
     /// Records that the log is on disk up to this offset, and fsyncs that information too.
     pub(super) fn record_durably(&mut self, offset: LogOffset) -> Result<(), LogError> {
         self.record(offset)?;
+        self.sync()?;
+        self.unsynced_line = 1 - self.unsynced_line;
+        Ok(())
+    }
+
+    pub(super) fn sync(&self) -> Result<(), LogError> {
         self.file.sync_data().map_err(LogError::io("sync", &self.path))
     }
 }
@@ -120,7 +123,7 @@ mod tests {
         assert_eq!(recorded(dir), None);
         drop(SyncedOffsetFile::create(dir, offset(1, 64)).expect("created"));
         for next in [offset(1, 100), offset(1, 200), offset(2, 64), offset(2, 300)] {
-            let (mut synced_offset, before) = SyncedOffsetFile::open(dir).expect("readable").expect("the file exists");
+            let (synced_offset, before) = SyncedOffsetFile::open(dir).expect("readable").expect("the file exists");
             synced_offset.record(next).expect("recorded");
             assert_eq!(recorded(dir), Some(next));
             let whole = fs::read(&path).expect("a file");
