@@ -41,11 +41,14 @@ pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
 
 /// Creates a directory and its missing parents, durably. Only the owner has access to them.
 pub(super) fn create_directory(dir: &Path) -> io::Result<()> {
+    let parent = parent(dir);
     if dir.is_dir() {
+        // A process that was killed may have created it without this sync. Errors are ignored, because the parent of a
+        // data directory may be unreadable, or on a read-only file system.
+        let _ = sync_directory(parent);
         return Ok(());
     }
 
-    let parent = parent(dir);
     create_directory(parent)?;
     match owner_only_dir_builder().create(dir) {
         // Another process has created the directory in the meantime.
