@@ -85,17 +85,12 @@ pub(super) fn write_atomically<T, E: From<io::Error>>(
     written
 }
 
-/// Moves a file or a directory into `dir`, durably. Creates `dir` if it is missing.
-pub(crate) fn move_into(path: &Path, dir: &Path) -> io::Result<()> {
-    create_directory(dir)?;
-    match fs::rename(path, dir.join(path.file_name().unwrap_or_default())) {
-        // The log may be on a separate volume, and a rename can't cross file systems.
-        Err(error) if error.kind() == io::ErrorKind::CrossesDevices && path.is_file() => {
-            link_into(path, dir).and_then(|()| fs::remove_file(path))?;
-        }
-        renamed => renamed?,
-    }
-    sync_directory(dir).and_then(|()| sync_directory(parent(path)))
+/// Moves a file into `dir`, durably. Creates `dir` if it is missing.
+pub(super) fn move_into(file: &Path, dir: &Path) -> io::Result<()> {
+    // After a rename between directories, a power cut could leave the file in neither of them.
+    link_into(file, dir)?;
+    fs::remove_file(file)?;
+    sync_directory(parent(file))
 }
 
 /// Durably duplicates a file or a directory into `dir`. Files are hard-linked, or copied if linking fails.

@@ -14,7 +14,7 @@ mod store;
 
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub(crate) use descriptors::lacks_descriptors;
-pub(crate) use durable::{link_into, move_into};
+pub(crate) use durable::link_into;
 pub(crate) use log::SalvagedLog;
 pub use log::{Log, LogError, LogFailure, LogMetrics, LogOptions, LogState};
 pub(crate) use set_aside::SetAside;

@@ -7,6 +7,7 @@
 //! [Planning](Rescue::plan) changes nothing. Each later step leaves a directory from which a new rescue gets the same
 //! data.
 
+use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
@@ -166,7 +167,9 @@ impl Rescue {
 
     fn prepare_store(&mut self, dir: &Path, set_aside_dir: &Path) -> Result<(), NewClusterError> {
         if self.has_unusable_store {
-            storage::move_into(dir, set_aside_dir)?;
+            // Only a rename within one directory is atomic, so that is how the store is taken out of use.
+            storage::link_into(dir, set_aside_dir)?;
+            fs::remove_dir_all(Store::quarantine(dir)?)?;
         }
 
         let Some(Checkpoint { store, applied, metadata, salvaged_state, .. }) = &mut self.checkpoint else {
