@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use rustix::process::geteuid;
 
 use super::escape::shell_word;
-use crate::server::Remedy;
+use crate::server::{Remedy, UnfinishedCommand};
 
 /// Attached to an error as its outermost context.
 #[derive(Debug)]
@@ -17,8 +17,9 @@ pub(super) struct StartAdvice {
 
 impl fmt::Display for StartAdvice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let recover =
-            format!("`repl recover --force-new-cluster --data-dir {}`", shell_word(&self.data_dir.to_string_lossy()));
+        let path = self.data_dir.to_string_lossy();
+        let data_dir = shell_word(&path);
+        let recover = format!("`repl recover --force-new-cluster --data-dir {data_dir}`");
         match self.remedy {
             Remedy::Recover => write!(
                 f,
@@ -41,6 +42,12 @@ impl fmt::Display for StartAdvice {
                 "Nothing was deleted. Once the directory is moved aside, start this node with an empty one and --join. To keep \
                  this node's history instead of the cluster's, stop all nodes, and run {recover}."
             ),
+            Remedy::Repeat(UnfinishedCommand::Restore) => write!(
+                f,
+                "Run `repl backup restore --data-dir {data_dir} FILE` again. It discards the part that it has written. To \
+                 start without the backup instead, empty the directory."
+            ),
+            Remedy::Repeat(UnfinishedCommand::Recover) => write!(f, "Run {recover} again. Nothing was deleted."),
             Remedy::UseOtherRelease => f.write_str(
                 "Start the release that has last used this directory. If that is this release, the file is damaged: move it \
                  out of the directory, and start again to see the next step.",

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::NodeError;
 use crate::consensus::{RecoveryError, SnapshotError, StartError};
-use crate::storage::{DataDir, DataDirError, LogError, StoreError};
+use crate::storage::{DataDir, DataDirError, LogError, StoreError, UnfinishedCommand};
 
 /// What an operator should do about a node that fails to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub(crate) enum Remedy {
     StartOtherNodes,
     /// Move the data directory aside and rejoin, because its history has diverged from the cluster's.
     MoveDataDirAside,
+    /// Repeat the command that was interrupted.
+    Repeat(UnfinishedCommand),
     UseOtherRelease,
     /// Check the volume's mount, space and permissions, because a read or a write has failed.
     FixVolume,

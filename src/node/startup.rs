@@ -38,7 +38,7 @@ use crate::control::upgrade::UpgradeTimes;
 use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{Epoch, NodeId, TemporaryCluster, Timestamp};
 use crate::rpc::Endpoint;
-use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
+use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space, UnfinishedCommand};
 use crate::task::Supervisor;
 use crate::token_buckets::TokenBuckets;
 
@@ -96,6 +96,13 @@ impl Node {
         tasks: Supervisor,
     ) -> Result<Self, NodeError> {
         let dir = open_data_dir(&settings.data_dir)?;
+        if let Some(command) = UnfinishedCommand::at(dir.path()) {
+            let what = match command {
+                UnfinishedCommand::Restore => "restore",
+                UnfinishedCommand::Recover => "recovery",
+            };
+            return Err(StartError::Storage(format!("a {what} of {} was interrupted", dir.path().display())).into());
+        }
         if DataDir::has_diverged(dir.path()) {
             return Err(StartError::Storage(DIVERGED.to_owned()).into());
         }

@@ -69,8 +69,8 @@ use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, 
 use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};
-pub(crate) use crate::storage::DataDir;
 use crate::storage::DataDirError;
+pub(crate) use crate::storage::{DataDir, UnfinishedCommand};
 use crate::task::Supervisor;
 
 /// A node with its ports, ready to run in this process.

@@ -69,20 +69,27 @@ pub(super) fn write_atomically<T, E: From<io::Error>>(
     write: impl FnOnce(&mut File) -> Result<T, E>,
 ) -> Result<T, E> {
     let temp = temp_path(file);
-    let mut out = File::create(&temp)?;
-
-    let written = write(&mut out).and_then(|result| {
-        out.sync_all()?;
-        fs::rename(&temp, file)?;
-        sync_directory(parent(file))?;
-        Ok(result)
-    });
-
+    let written = write_through(&temp, file, write);
     if written.is_err() {
         // A failed cleanup is ignored, because the next attempt overwrites the temporary file.
         let _ = fs::remove_file(&temp);
     }
     written
+}
+
+/// Writes and syncs `temp`, and durably renames it to `file`, which must be in the same directory.
+pub(super) fn write_through<T, E: From<io::Error>>(
+    temp: &Path,
+    file: &Path,
+    write: impl FnOnce(&mut File) -> Result<T, E>,
+) -> Result<T, E> {
+    let mut out = File::create(temp)?;
+    let result = write(&mut out)?;
+    out.sync_all()?;
+
+    fs::rename(temp, file)?;
+    sync_directory(parent(file))?;
+    Ok(result)
 }
 
 /// Moves a file into `dir`, durably. Creates `dir` if it is missing.

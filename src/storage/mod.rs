@@ -12,6 +12,7 @@ mod set_aside;
 mod space;
 mod store;
 
+pub(crate) use data_dir::UnfinishedCommand;
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub(crate) use descriptors::lacks_descriptors;
 pub(crate) use durable::link_into;

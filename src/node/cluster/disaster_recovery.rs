@@ -13,7 +13,7 @@ use crate::consensus::{self, BackupSummary, NewClusterError, RecoveryDataLoss, R
 use crate::control::upgrade::UpgradeTimes;
 use crate::domain::{NodeId, Timestamp};
 use crate::node::startup::FIRST_NODE;
-use crate::storage::{self, DataDir, DataDirError, Identity, Log, LogOptions, SetAside, Space};
+use crate::storage::{self, DataDir, DataDirError, Identity, Log, LogOptions, SetAside, Space, UnfinishedCommand};
 
 /// Why no new cluster was created.
 #[derive(Debug, Error)]
@@ -51,7 +51,7 @@ pub(crate) struct RecoveredCluster {
 impl RecoveryPlan {
     /// Examines the directory of a stopped node, without changing its data.
     pub(crate) fn of(data_dir: &Path) -> Result<Self, DisasterRecoveryError> {
-        if DataDir::is_vacant(data_dir) && !DataDir::has_log(data_dir) {
+        if is_restore_unfinished(data_dir) || DataDir::is_vacant(data_dir) && !DataDir::has_log(data_dir) {
             return Err(DisasterRecoveryError::NoNode { path: data_dir.to_owned() });
         }
 
@@ -83,9 +83,12 @@ impl RecoveryPlan {
         self.rescue.losses()
     }
 
-    /// Makes the node the only member of a new cluster. An interrupted recovery can be completed with a new plan.
+    /// Makes the node the only member of a new cluster. After an interruption, the node doesn't start until a new plan
+    /// has completed the recovery.
     pub(crate) fn carry_out(self) -> Result<RecoveredCluster, DisasterRecoveryError> {
         let Self { rescue, node, damaged_files, dir } = self;
+        dir.mark_unfinished(UnfinishedCommand::Recover)?;
+
         let aside = SetAside::unrecovered(dir.path()).next_path();
         for path in damaged_files {
             storage::link_into(&path, &aside).map_err(|source| DataDirError::Io {
@@ -95,8 +98,8 @@ impl RecoveryPlan {
             })?;
         }
 
-        // The new cluster id is saved first. Otherwise, after an interruption, the node could serve the changed data
-        // under the old epoch.
+        // The new cluster id is saved first. Otherwise, after an interruption, a release that doesn't know the marker
+        // could serve the changed data under the old epoch.
         let cluster = Uuid::new_v4();
         dir.write_identity(&Identity { cluster, node })?;
         dir.save_peers(&[])?;
@@ -104,6 +107,7 @@ impl RecoveryPlan {
         dir.plan_file().remove()?;
 
         rescue.execute(&dir, node, &aside)?;
+        dir.unmark_unfinished(UnfinishedCommand::Recover)?;
         Ok(RecoveredCluster { id: cluster, set_aside: aside.exists().then_some(aside) })
     }
 }
@@ -121,13 +125,13 @@ fn treat_damaged_as_missing<T>(
 /// Restores a backup to a data directory, for the only node of a new cluster. Blocks.
 ///
 /// # Errors
-/// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start, and
-/// the directory can be removed.
+/// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start until
+/// the restore has been repeated.
 pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, DisasterRecoveryError> {
     check_data_dir_unused(data_dir)?;
     // Checks the backup before anything is created.
     consensus::inspect_backup(backup)?;
-    restore_into(backup, &DataDir::open(data_dir)?)
+    restore_with_marker(data_dir, |dir| restore_into(backup, dir))
 }
 
 /// Restores a backup from a source that can be read only once, such as a pipe, by way of a temporary copy in the data
@@ -137,32 +141,63 @@ pub(crate) fn restore_stream(
     data_dir: &Path,
 ) -> Result<BackupSummary, DisasterRecoveryError> {
     check_data_dir_unused(data_dir)?;
-    let dir = DataDir::open(data_dir)?;
-    let path = dir.incoming_dir();
-    let copy = NamedTempFile::with_prefix_in("input-", &path)
-        .and_then(|mut copy| io::copy(backup, &mut copy).map(|_| copy))
-        .map_err(|source| DataDirError::Io { doing: "cannot copy the backup", path, source })?;
-    restore_into(copy.path(), &dir)
+    restore_with_marker(data_dir, |dir| {
+        let path = dir.incoming_dir();
+        let copy = NamedTempFile::with_prefix_in("input-", &path)
+            .and_then(|mut copy| io::copy(backup, &mut copy).map(|_| copy))
+            .map_err(|source| DataDirError::Io { doing: "cannot copy the backup", path, source })?;
+        restore_into(copy.path(), dir)
+    })
 }
 
 fn check_data_dir_unused(path: &Path) -> Result<(), DisasterRecoveryError> {
-    if DataDir::is_vacant(path) { Ok(()) } else { Err(DisasterRecoveryError::NotEmpty { path: path.to_owned() }) }
+    if DataDir::is_vacant(path) || is_restore_unfinished(path) {
+        Ok(())
+    } else {
+        Err(DisasterRecoveryError::NotEmpty { path: path.to_owned() })
+    }
+}
+
+fn is_restore_unfinished(data_dir: &Path) -> bool {
+    UnfinishedCommand::at(data_dir) == Some(UnfinishedCommand::Restore)
+}
+
+/// Runs `restore` in a directory that is marked, so that no node starts with it after an interruption.
+fn restore_with_marker(
+    data_dir: &Path,
+    restore: impl FnOnce(&DataDir) -> Result<BackupSummary, DisasterRecoveryError>,
+) -> Result<BackupSummary, DisasterRecoveryError> {
+    let dir = DataDir::open(data_dir)?;
+    if is_restore_unfinished(data_dir) {
+        dir.discard_unfinished_restore()?;
+        return restore(&dir);
+    }
+    if DataDir::has_log(data_dir) && !open_log(&dir)?.state().is_blank() {
+        return Err(DisasterRecoveryError::NotEmpty { path: data_dir.to_owned() });
+    }
+
+    dir.mark_unfinished(UnfinishedCommand::Restore)?;
+    let restored = restore(&dir);
+    // If the backup couldn't be read, the directory is still vacant, and a new node may use it.
+    if restored.is_err() && !dir.state_dir().exists() {
+        dir.unmark_unfinished(UnfinishedCommand::Restore)?;
+    }
+    restored
 }
 
 fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterRecoveryError> {
-    let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
-    if !log.state().is_blank() {
-        return Err(DisasterRecoveryError::NotEmpty { path: dir.path().to_owned() });
-    }
-
+    let log = open_log(dir)?;
     let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
     // Reset the saved times that delay automatic upgrades of the data format, since an earlier node may have left its
     // own in this directory.
     dir.save_upgrade_times(&UpgradeTimes::all(Timestamp::now()).to_saved())?;
 
-    // The identity is written last, since a node with a log and without an identity doesn't start.
-    dir.write_identity(&Identity { cluster: Uuid::new_v4(), node })?;
+    dir.finish_restore(&Identity { cluster: Uuid::new_v4(), node })?;
     Ok(summary)
+}
+
+fn open_log(dir: &DataDir) -> Result<Log, NewClusterError> {
+    Ok(Log::open(&dir.log_dir(), LogOptions::default())?)
 }
 
 /// Turns a stopped node into a new single-node cluster that keeps its data. `None` if it is already the only node of
@@ -181,7 +216,7 @@ pub fn force_new_cluster(data_dir: &Path) -> Result<Option<RecoveryPoint>, Disas
         return Err(no_node());
     }
 
-    let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
+    let log = open_log(&dir)?;
     let new = consensus::force_new_cluster(&log, &dir.state_dir(), node, || {
         // The new cluster id is saved before the log changes, so that the node can never lead alone under the old
         // cluster's id.

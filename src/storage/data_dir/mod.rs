@@ -7,6 +7,8 @@
 //! diverged    a copy of node.json, from when a leader had contradicted this node's history
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! founding    exists until a cluster that this node has created has its initial data format
+//! restoring   exists until `repl backup restore` has finished
+//! recovering  exists until `repl recover` has finished
 //! peers       the last known addresses of the other nodes
 //! formats     the newest format version that each of the other nodes can read
 //! upgraded    for each of the newer formats, when a release that can't read it last ran in the cluster
@@ -25,6 +27,7 @@
 mod node_file;
 mod peer_files;
 mod plan_file;
+mod unfinished;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -35,6 +38,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 pub use self::plan_file::BootstrapPlanFile;
+pub(crate) use self::unfinished::UnfinishedCommand;
 use super::durable::{DirectoryLock, create_directory, parent, sync_directory, temp_path, write_atomically};
 use super::set_aside::disk_bytes;
 use super::{Ballast, SetAside};
@@ -331,6 +335,8 @@ fn is_known_file(name: &OsStr) -> bool {
         || name == REMOVED_MARKER_FILE
         || name == DIVERGED_MARKER_FILE
         || name == CREATING_CLUSTER_MARKER_FILE
+        || name == UnfinishedCommand::Restore.marker_file()
+        || name == UnfinishedCommand::Recover.marker_file()
         || [NODE_FILE, BOOTSTRAP_PLAN_FILE, PEERS_FILE, PEER_FORMATS_FILE, UPGRADE_TIMES_FILE]
             .iter()
             .any(|file| name == temp_path(Path::new(file)).as_os_str())
