@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The maximum number of buckets in memory. At the limit, full buckets are dropped, since a missing bucket counts as
@@ -56,7 +56,7 @@ impl<K: Eq + Hash> TokenBuckets<K> {
     /// Refills the bucket of a key, and lets `change` take from it.
     fn update<T>(&self, key: K, change: impl FnOnce(&mut f64) -> T) -> T {
         let now = Instant::now();
-        let mut buckets = self.lock();
+        let mut buckets = self.buckets.lock();
 
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| self.refilled(*bucket, now) < self.burst);
@@ -78,7 +78,7 @@ impl<K: Eq + Hash> TokenBuckets<K> {
 
     /// How long it is until `amount` tokens can be taken.
     pub(crate) fn wait(&self, key: &K, amount: usize) -> Duration {
-        let tokens = self.lock().get(key).map_or(self.burst, |bucket| self.refilled(*bucket, Instant::now()));
+        let tokens = self.buckets.lock().get(key).map_or(self.burst, |bucket| self.refilled(*bucket, Instant::now()));
         self.refill_time(as_tokens(amount).min(self.burst) - tokens)
     }
 
@@ -98,13 +98,9 @@ impl<K: Eq + Hash> TokenBuckets<K> {
     }
 
     fn add(&self, key: &K, tokens: f64) {
-        if let Some(bucket) = self.lock().get_mut(key) {
+        if let Some(bucket) = self.buckets.lock().get_mut(key) {
             bucket.tokens += tokens;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, Bucket>> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refilled(&self, bucket: Bucket, now: Instant) -> f64 {
@@ -168,6 +164,6 @@ mod tests {
         for key in 0..3 * BUCKETS_MAX {
             assert!(buckets.take(key, 1));
         }
-        assert!(buckets.buckets.lock().expect("no panic").len() <= BUCKETS_MAX);
+        assert!(buckets.buckets.lock().len() <= BUCKETS_MAX);
     }
 }

@@ -1,8 +1,9 @@
 //! A cache of verified tokens.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 /// The maximum number of cached tokens. Most take a few hundred bytes.
@@ -41,7 +42,7 @@ impl<T> Default for Cache<T> {
 
 impl<T> Cache<T> {
     pub(crate) fn get(&self, token: Fingerprint) -> Option<Arc<T>> {
-        self.with(|entries| entries.verified.get(&token).cloned())
+        self.0.lock().verified.get(&token).cloned()
     }
 
     pub(crate) fn insert(&self, token: Fingerprint, verified: &Arc<T>) {
@@ -50,23 +51,17 @@ impl<T> Cache<T> {
 
     /// Inserts an entry that counts towards [`BYTES_MAX`]. The size must be the same whenever this token is inserted.
     pub(super) fn insert_with_size(&self, token: Fingerprint, verified: &Arc<T>, size_bytes: usize) {
-        self.with(|entries| {
-            if entries.verified.insert(token, Arc::clone(verified)).is_none() {
-                entries.order.push_back((token, size_bytes));
-                entries.total_bytes += size_bytes;
-            }
-            while (entries.order.len() > TOKENS_MAX || entries.total_bytes > BYTES_MAX)
-                && let Some((oldest, oldest_bytes)) = entries.order.pop_front()
-            {
-                entries.verified.remove(&oldest);
-                entries.total_bytes -= oldest_bytes;
-            }
-        });
-    }
-
-    fn with<R>(&self, act: impl FnOnce(&mut Entries<T>) -> R) -> R {
-        // Poisoning can be ignored, because no code panics while it holds this lock.
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut entries = self.0.lock();
+        if entries.verified.insert(token, Arc::clone(verified)).is_none() {
+            entries.order.push_back((token, size_bytes));
+            entries.total_bytes += size_bytes;
+        }
+        while (entries.order.len() > TOKENS_MAX || entries.total_bytes > BYTES_MAX)
+            && let Some((oldest, oldest_bytes)) = entries.order.pop_front()
+        {
+            entries.verified.remove(&oldest);
+            entries.total_bytes -= oldest_bytes;
+        }
     }
 }
 
@@ -86,7 +81,8 @@ mod tests {
         }
         assert!(cache.get(token(0)).is_none());
         assert!(cache.get(token(1)).is_some() && cache.get(token(TOKENS_MAX)).is_some());
-        assert_eq!(cache.with(|entries| (entries.verified.len(), entries.order.len())), (TOKENS_MAX, TOKENS_MAX));
+        let entries = cache.0.lock();
+        assert_eq!((entries.verified.len(), entries.order.len()), (TOKENS_MAX, TOKENS_MAX));
     }
 
     #[test]

@@ -6,9 +6,9 @@
 
 use std::collections::HashSet;
 use std::mem;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::cache::Fingerprint;
@@ -43,24 +43,22 @@ pub struct UnknownKeyIds(HashSet<Fingerprint>);
 impl JwksRefresh {
     /// Requests a fetch for a key. Returns false instead if a recent fetch didn't find it.
     pub(super) fn request_fetch(&self, id: Fingerprint, now: Timestamp) -> bool {
-        let should_fetch = self.with(|state| {
-            // Skip the negative cache if the fetch ended while this token was being verified against the old keys,
-            // or if the clock was set back.
-            let was_just_fetched = state.fetched_at < now && now < state.fetched_at.plus(NEGATIVE_CACHE_TTL);
-            if was_just_fetched && state.missing.contains(&id) {
-                return false;
-            }
+        let mut state = self.state.lock();
 
-            if state.requested.len() < REQUESTED_MAX {
-                state.requested.insert(id);
-            }
-            true
-        });
-
-        if should_fetch {
-            self.fetch_requested.notify_one();
+        // Skip the negative cache if the fetch ended while this token was being verified against the old keys,
+        // or if the clock was set back.
+        let was_just_fetched = state.fetched_at < now && now < state.fetched_at.plus(NEGATIVE_CACHE_TTL);
+        if was_just_fetched && state.missing.contains(&id) {
+            return false;
         }
-        should_fetch
+
+        if state.requested.len() < REQUESTED_MAX {
+            state.requested.insert(id);
+        }
+        drop(state);
+
+        self.fetch_requested.notify_one();
+        true
     }
 
     /// Completes when a fetch is requested.
@@ -69,20 +67,14 @@ impl JwksRefresh {
     }
 
     pub(super) fn begin_fetch(&self) -> UnknownKeyIds {
-        UnknownKeyIds(self.with(|state| mem::take(&mut state.requested)))
+        UnknownKeyIds(mem::take(&mut self.state.lock().requested))
     }
 
     pub(super) fn end_fetch(&self, UnknownKeyIds(requested): UnknownKeyIds, now: Timestamp) {
-        self.with(|state| {
-            // `missing` also gets the ids that the fetch found. That is harmless, since it is only consulted for keys
-            // that the verifier doesn't have.
-            state.missing = requested;
-            state.fetched_at = now;
-        });
-    }
-
-    fn with<T>(&self, act: impl FnOnce(&mut FetchState) -> T) -> T {
-        // Poisoning can be ignored, because no code panics while it holds this lock.
-        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        let mut state = self.state.lock();
+        // `missing` also gets the ids that the fetch found. That is harmless, since it is only consulted for keys
+        // that the verifier doesn't have.
+        state.missing = requested;
+        state.fetched_at = now;
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation};
+use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -240,7 +241,7 @@ impl TokenVerifier {
 
     /// Replaces all keys.
     pub fn set_keys(&self, keys: KeySet) {
-        let mut current = self.cached_keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.cached_keys.write();
         let next = Arc::new(current.replaced_by(keys));
 
         let removed: Vec<_> = current.in_use.values().filter(|key| !next.in_use.contains_key(&key.id())).collect();
@@ -441,7 +442,7 @@ impl TokenVerifier {
     }
 
     fn keys(&self) -> Arc<CachedKeys> {
-        Arc::clone(&self.cached_keys.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.cached_keys.read())
     }
 
     /// Verifies a token's signature. Returns its claims and the key that verified it.

@@ -1,7 +1,9 @@
 //! An epoll-style ready list: how in-memory topic logs notify a subscription that reads several of them.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Wake, Waker};
+
+use parking_lot::Mutex;
 
 use super::subscriber_set::SubscriberId;
 use super::topic_log::TopicLog;
@@ -25,32 +27,28 @@ struct State {
 
 impl ReadyList {
     pub(super) fn push(&self, log: Arc<TopicLog>, id: SubscriberId) {
-        self.lock().ready_logs.push((log, id));
+        self.state.lock().ready_logs.push((log, id));
     }
 
     /// Moves all logs from this list to the end of `ready_logs`.
     pub(super) fn drain_into(&self, ready_logs: &mut Vec<SubscribedLog>) {
-        ready_logs.append(&mut self.lock().ready_logs);
+        ready_logs.append(&mut self.state.lock().ready_logs);
     }
 
     /// Registers the task to wake. Returns `false` if a topic log already has new events, so the task must not wait.
     pub(super) fn register(&self, waker: &Waker) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &mut state.waker {
             Some(known) => known.clone_from(waker),
             unknown => *unknown = Some(waker.clone()),
         }
         state.ready_logs.is_empty()
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under this lock")
-    }
 }
 
 impl Wake for ReadyList {
     fn wake(self: Arc<Self>) {
-        let waker = self.lock().waker.take();
+        let waker = self.state.lock().waker.take();
         if let Some(waker) = waker {
             waker.wake();
         }

@@ -1,5 +1,10 @@
 //! Routes events to the in-memory topic logs, and orders them relative to new subscriptions.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "poisoning: after a panic, a half-updated index would make subscribers miss events silently"
+)]
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,5 +1,10 @@
 //! The shared in-memory log of one topic or pattern in one payload format. It holds *frames*: encoded SSE events.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "poisoning: after a panic, a half-updated ring would make subscribers miss events silently"
+)]
+
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};

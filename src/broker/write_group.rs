@@ -12,6 +12,8 @@
 //! log. Its members are suspended and resumed under the group's lock, at a point when the group has not read further
 //! than they have, so the handover loses no batch.
 
+#![expect(clippy::disallowed_types, reason = "poisoning: after a panic, members could miss a batch, or get it twice")]
+
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
@@ -37,8 +39,6 @@ pub(super) const SUBSCRIBERS_PER_GROUP_MAX: usize = 16;
 
 /// The largest batch that a group writes. Compared with a larger write, waking the subscriber's own task costs little.
 const BATCH_BYTES_MAX: usize = 4 * 1024;
-
-const NOT_POISONED: &str = "nothing panics under these locks";
 
 /// Whether a batch is a single small event, which is all that a write group sends. Larger batches are a sign of load,
 /// under which each subscriber writes for itself.
@@ -75,7 +75,7 @@ pub(super) struct GroupedSubscriber {
 
 /// The newest group of a log, which subscribers can join until it is full.
 #[derive(Default)]
-pub(super) struct JoinableGroup(Mutex<Weak<WriteGroup>>);
+pub(super) struct JoinableGroup(parking_lot::Mutex<Weak<WriteGroup>>);
 
 struct WriteGroup {
     log: Arc<TopicLog>,
@@ -103,7 +103,7 @@ impl GroupMembership {
     /// Adds a subscriber to the newest write group of a topic log, or starts a group. Returns `None` if a batch has
     /// arrived in the meantime, which the subscriber must then read itself.
     pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupedSubscriber) -> Option<Self> {
-        let mut joinable = log.joinable_group().0.lock().expect(NOT_POISONED);
+        let mut joinable = log.joinable_group().0.lock();
         if let Some(group) = joinable.upgrade() {
             let mut state = group.lock();
             if state.task.is_some() && state.members.len() < SUBSCRIBERS_PER_GROUP_MAX {
@@ -240,7 +240,7 @@ impl WriteGroup {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect(NOT_POISONED)
+        self.state.lock().expect("nothing panics under this lock")
     }
 }
 

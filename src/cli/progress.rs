@@ -1,19 +1,19 @@
 //! Progress of long operations, shown on standard error if it is a terminal.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The time between updates. The first update waits as long, so that short operations show nothing.
 pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Moves to the start of the line, and clears it (ECMA-48).
 const CLEAR_LINE: &str = "\r\x1b[K";
-
-const LOCK: &str = "nothing panics under this lock";
 
 /// Shows the progress of an operation until it is dropped, and then clears the line.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Progress {
             let begun = Instant::now();
             let show = move || {
                 while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    let line = line(&what.lock().expect(LOCK), begun.elapsed(), bytes.load(Ordering::Relaxed));
+                    let line = line(&what.lock(), begun.elapsed(), bytes.load(Ordering::Relaxed));
                     write(&format!("{CLEAR_LINE}{line}"));
                 }
                 write(CLEAR_LINE);
@@ -51,7 +51,7 @@ impl Progress {
 
     /// Sets the description that the progress line shows.
     pub(super) fn describe(&self, what: &str) {
-        what.clone_into(&mut self.what.lock().expect(LOCK));
+        what.clone_into(&mut self.what.lock());
     }
 
     /// Wraps a writer to count its bytes.

@@ -93,7 +93,7 @@ impl<'a> Attempts<'a> {
     /// How long the next attempt waits for DNS. A name that hangs must not hold up the failover, so the wait is short
     /// until all other servers have been tried.
     fn lookup_wait(&self) -> Duration {
-        if self.unanswered + 1 < self.client.servers().len() { CONNECT_TIMEOUT } else { LOOKUP_TIMEOUT }
+        if self.unanswered + 1 < self.client.servers.lock().len() { CONNECT_TIMEOUT } else { LOOKUP_TIMEOUT }
     }
 
     /// Decides what to do after the latest attempt has failed. It may send test requests (`probe`) until `deadline`, to

@@ -20,9 +20,9 @@ mod stream;
 mod subscription;
 mod tail_limit;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, RequestBuilder};
 use serde::de::DeserializeOwned;
@@ -84,8 +84,8 @@ pub struct Client {
     on_retry: fn(&ClientError),
     /// The known servers. Requests go to the first one, and a failover rotates the list.
     servers: Mutex<Vec<Server>>,
-    contact: parking_lot::Mutex<Contact>,
-    batches: parking_lot::Mutex<Batches>,
+    contact: Mutex<Contact>,
+    batches: Mutex<Batches>,
 }
 
 /// Whether a request can be repeated without a further effect. If not, it is only retried if it was certainly not executed.
@@ -236,7 +236,7 @@ impl Client {
     /// There are no servers.
     #[must_use]
     pub fn server(&self) -> Server {
-        self.servers().first().expect("at least one").clone()
+        self.servers.lock().first().expect("at least one").clone()
     }
 
     /// Adds servers that the cluster advertises, for failover. Ignored if there is a token, which must only be sent to
@@ -246,7 +246,7 @@ impl Client {
             return;
         }
 
-        let mut servers = self.servers();
+        let mut servers = self.servers.lock();
         for server in others {
             if !servers.contains(&server) {
                 servers.push(server);
@@ -256,19 +256,15 @@ impl Client {
 
     /// Switches to the next server. Returns how many there are.
     fn next_server(&self) -> usize {
-        let mut servers = self.servers();
+        let mut servers = self.servers.lock();
         servers.rotate_left(1);
         servers.len()
     }
 
     /// Switches to this server, which may be a new one.
     fn switch_to(&self, server: Server) {
-        let mut servers = self.servers();
+        let mut servers = self.servers.lock();
         servers.retain(|known| *known != server);
         servers.insert(0, server);
-    }
-
-    fn servers(&self) -> MutexGuard<'_, Vec<Server>> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Each file or folder has those of one module, which re-exports them under their old paths with one line:
 //! `pub use crate::compat::<name>::*;`. They only convert and forward. Nothing else in this crate uses them, and none is ever removed.
+//! `unwind_safety` is the exception: it only keeps the auto traits of several modules' types.
 
 #![allow(deprecated, reason = "they name each other")]
 
@@ -22,3 +23,4 @@ pub(crate) mod server;
 pub(crate) mod state;
 pub(crate) mod storage;
 pub(crate) mod tls;
+mod unwind_safety;

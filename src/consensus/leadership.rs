@@ -24,8 +24,6 @@ pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// entries of several megabytes over a saturated link.
 const SUCCESSOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-const NOT_POISONED: &str = "nothing panics under these locks";
-
 /// What this node knows about the leader and the commit index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -92,7 +90,7 @@ impl Consensus {
             is_only_voter(metrics)
                 || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < self.contact_timeout())
         } else {
-            self.inner.last_append.lock().expect(NOT_POISONED).elapsed() < self.contact_timeout()
+            self.inner.last_append.lock().elapsed() < self.contact_timeout()
         };
         in_contact.then_some(leader)
     }
@@ -207,7 +205,7 @@ impl Consensus {
         info!("handing leadership to node {successor}, because {reason}");
         let term = self.leadership().term;
         self.record_leadership_transfer(term);
-        *self.inner.resigned_at.lock().expect(NOT_POISONED) = Some(RaftInstant::now());
+        *self.inner.resigned_at.lock() = Some(RaftInstant::now());
         self.update_election_eligibility();
 
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
@@ -225,7 +223,7 @@ impl Consensus {
     /// its successor still has time to take over. openraft would give the successor only one election timeout, which
     /// two slow flushes can exceed.
     pub(super) fn update_election_eligibility(&self) {
-        let resigned_at = *self.inner.resigned_at.lock().expect(NOT_POISONED);
+        let resigned_at = *self.inner.resigned_at.lock();
         let hands_over = self.is_leader() && resigned_at.is_some_and(|at| at.elapsed() < MAJORITY_TIMEOUT);
         self.inner.raft.runtime_config().elect(self.can_store() && !hands_over);
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 
 use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 
 use crate::domain::{RevocationTarget, TokenIdentity, lookup_hash};
 
@@ -49,7 +50,7 @@ impl RevocationWatchers {
 
         let signal = Arc::new(RevocationSignal { is_set: AtomicBool::new(true), waker: AtomicWaker::new() });
         let watch = RevocationWatch { signal, watchers: Arc::clone(self), identity_hashes };
-        self.lock().extend(watch.keys().map(|key| (key, Arc::clone(&watch.signal))));
+        self.0.lock().extend(watch.keys().map(|key| (key, Arc::clone(&watch.signal))));
         watch
     }
 
@@ -58,19 +59,15 @@ impl RevocationWatchers {
             RevocationTarget::Token(name) | RevocationTarget::Subject(name) => lookup_hash(name),
             RevocationTarget::Ticket(ticket) => lookup_hash(ticket),
         };
-        for (_, signal) in self.lock().range((name, 0)..=(name, usize::MAX)) {
+        for (_, signal) in self.0.lock().range((name, 0)..=(name, usize::MAX)) {
             signal.set();
         }
     }
 
     pub(super) fn signal_all(&self) {
-        for signal in self.lock().values() {
+        for signal in self.0.lock().values() {
             signal.set();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SignalsByIdentityHash> {
-        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
@@ -106,7 +103,7 @@ impl RevocationWatch {
 
 impl Drop for RevocationWatch {
     fn drop(&mut self) {
-        let mut signals = self.watchers.lock();
+        let mut signals = self.watchers.0.lock();
         for key in self.keys() {
             signals.remove(&key);
         }
@@ -136,6 +133,6 @@ mod tests {
             assert_eq!(watches.each_ref().map(|watch| watch.signal.is_set()), expected, "{target:?}");
         }
         drop(watches);
-        assert!(watchers.lock().is_empty());
+        assert!(watchers.0.lock().is_empty());
     }
 }

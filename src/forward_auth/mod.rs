@@ -26,9 +26,10 @@ mod site;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use reqwest::{Client, redirect};
 use thiserror::Error;
@@ -252,7 +253,7 @@ impl ForwardAuth {
         let (lookup, own_attempt) = {
             // Read the cache under the lock. Otherwise, a call could finish between the checks of the cache and of
             // `pending`, and would be repeated.
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             let latest = self.cache.get(key);
             let cached = latest.as_deref().and_then(Cached::valid_user);
             if let Some(user) = cached
@@ -298,7 +299,7 @@ impl ForwardAuth {
         let recent = |error: &Option<(Instant, String)>| {
             error.as_ref().filter(|(at, _)| at.elapsed() < ERROR_TTL).map(|(_, error)| error.clone())
         };
-        let state = self.lock();
+        let state = self.state.lock();
         Errors { outage: recent(&state.outage), invalid: recent(&state.invalid) }
     }
 
@@ -313,7 +314,7 @@ impl ForwardAuth {
             }
             Some(Answer { user, .. }) => Identity::without_call(user),
             None => {
-                self.lock().outage =
+                self.state.lock().outage =
                     Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
                 Identity::without_call(Err(Unavailable::Failed))
             }
@@ -335,14 +336,14 @@ impl ForwardAuth {
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
                 self.deferred_checks.record_call(result.is_ok() && !lookup.is_overdue());
                 if let Some(permit) = permit {
-                    permit.record(outcome(&result), self.lock().pending.len());
+                    permit.record(outcome(&result), self.state.lock().pending.len());
                 }
                 result
             }
             None => Err(CallError::Overloaded),
         };
 
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // The failure of an extra (hedged) call doesn't end the lookup, because the first call may still succeed.
         let is_failed_hedge = matches!(attempt, Attempt::Hedged(_)) && outcome(&result) == Outcome::Failed;
         if lookup.is_finished() || is_failed_hedge {
@@ -415,11 +416,6 @@ impl ForwardAuth {
     fn build_client(&self) -> Result<Client, RequestError> {
         let builder = proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none());
         Ok(builder.connect_timeout(RESPONSE_TIMEOUT).timeout(CALL_TIMEOUT).build()?)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Poisoning can be ignored, because no code panics while it holds this lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

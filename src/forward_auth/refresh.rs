@@ -36,7 +36,7 @@ impl ForwardAuth {
     /// Joins the session's next refresh, or schedules one. Returns the lookup to wait for, with an `Attempt` if this
     /// request scheduled it. Returns `None` if too many requests or refreshes are waiting.
     fn join_refresh(self: &Arc<Self>, session: &Session) -> Option<(Lookup, Option<Attempt>)> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_full = state.refreshes.len() >= PENDING_MAX;
         let due = match state.refreshes.get_mut(&session.key) {
             Some(refresh) if refresh.due >= session.arrived => {
@@ -65,7 +65,7 @@ impl ForwardAuth {
         Arc::clone(&self).look_up(session, lookup, Attempt::Refresh, will_retry).await;
 
         sleep_until(due + INTERVAL).await;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.refreshes.get(&key).is_some_and(|latest| latest.due == due) {
             state.refreshes.remove(&key);
         }

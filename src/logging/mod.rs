@@ -185,9 +185,10 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use futures_util::FutureExt;
+    use parking_lot::Mutex;
     use tracing::{debug, info, subscriber};
 
     use super::*;
@@ -196,7 +197,7 @@ mod tests {
     /// The lines that `act` logs.
     fn logged(filter: &str, act: impl FnOnce()) -> Vec<serde_json::Value> {
         let lines = Lines::default();
-        subscriber::with_default(json(parse_filter(filter).expect(filter), Mutex::new(lines.clone())), act);
+        subscriber::with_default(json(parse_filter(filter).expect(filter), lines.clone()), act);
         lines.text().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 
@@ -205,18 +206,26 @@ mod tests {
 
     impl Lines {
         fn text(&self) -> String {
-            String::from_utf8(self.0.lock().expect("no panic").clone()).expect("UTF-8")
+            String::from_utf8(self.0.lock().clone()).expect("UTF-8")
         }
     }
 
     impl io::Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().expect("no panic").extend(bytes);
+            self.0.lock().extend(bytes);
             Ok(bytes.len())
         }
 
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
+        }
+    }
+
+    impl MakeWriter<'_> for Lines {
+        type Writer = Self;
+
+        fn make_writer(&self) -> Self {
+            self.clone()
         }
     }
 
@@ -264,7 +273,7 @@ mod tests {
 
         for ansi in [false, true] {
             let lines = Lines::default();
-            let subscriber = text(parse_filter("info").expect("a level"), Mutex::new(lines.clone()), ansi);
+            let subscriber = text(parse_filter("info").expect("a level"), lines.clone(), ansi);
             let trace = subscriber::with_default(subscriber, log_in_request);
             let text = lines.text();
             assert!(text.ends_with(&format!(" trace_id={trace}\n")) && text.contains("refused"), "{text}");

@@ -5,10 +5,11 @@
 
 use std::io::{self, Write};
 use std::mem;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 use tracing_subscriber::fmt::MakeWriter;
@@ -75,13 +76,12 @@ impl LogWriter {
 
     /// Blocks until lines are pending, and takes all of them.
     fn take(&self) -> Vec<u8> {
-        let mut pending = self.pending();
+        let mut pending = self.shared.pending.lock();
         pending.is_writing = false;
         self.shared.changed.notify_all();
 
         let has_none = |pending: &mut Pending| pending.lines.is_empty();
-        let waited = self.shared.changed.wait_while(pending, has_none);
-        let mut pending = waited.unwrap_or_else(PoisonError::into_inner);
+        self.shared.changed.wait_while(&mut pending, has_none);
 
         pending.is_writing = true;
         mem::take(&mut pending.lines)
@@ -94,18 +94,14 @@ impl LogWriter {
 
     fn flush_within(&self, timeout: Duration) {
         let is_busy = |pending: &mut Pending| pending.is_writing || !pending.lines.is_empty();
-        let _ = self.shared.changed.wait_timeout_while(self.pending(), timeout, is_busy);
-    }
-
-    fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.changed.wait_while_for(&mut self.shared.pending.lock(), is_busy, timeout);
     }
 }
 
 /// Expects one whole line per call, which is how `tracing_subscriber` writes.
 impl Write for &LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut pending = self.pending();
+        let mut pending = self.shared.pending.lock();
         if pending.lines.len() + line.len() <= PENDING_BYTES_MAX {
             pending.lines.extend_from_slice(line);
             self.shared.changed.notify_all();
@@ -200,7 +196,7 @@ mod tests {
 
         impl Write for Disk {
             fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-                let (written, has_space) = &mut *self.0.lock().expect("no panic");
+                let (written, has_space) = &mut *self.0.lock();
                 let fits = if *has_space { bytes.len() } else { bytes.len().min(5 - written.len()) };
                 written.extend(bytes.iter().take(fits));
                 if fits == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(fits) }
@@ -216,9 +212,9 @@ mod tests {
         let writer = LogWriter::start(disk.clone(), lost.clone());
         log(&writer, b"incomplete\n");
         writer.flush_within(DEADLINE);
-        disk.0.lock().expect("no panic").1 = true;
+        disk.0.lock().1 = true;
         log(&writer, b"whole\n");
         writer.flush_within(DEADLINE);
-        assert_eq!((disk.0.lock().expect("no panic").0.as_slice(), lost.get()), (&b"incom\nwhole\n"[..], 1));
+        assert_eq!((disk.0.lock().0.as_slice(), lost.get()), (&b"incom\nwhole\n"[..], 1));
     }
 }

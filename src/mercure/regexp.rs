@@ -1,8 +1,9 @@
 //! The regular expressions behind URL patterns.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
 use urlpattern::RegexSyntax;
 
@@ -27,7 +28,7 @@ struct Compiled(Regex);
 impl Regexp {
     /// `None` if the source is invalid, or exceeds the compiled size limit.
     pub(super) fn new(source: &str) -> Option<Self> {
-        let known = in_use().get(source).and_then(Weak::upgrade);
+        let known = IN_USE.lock().get(source).and_then(Weak::upgrade);
         known.or_else(|| compile(source)).map(Self)
     }
 
@@ -40,23 +41,19 @@ fn compile(source: &str) -> Option<Arc<Compiled>> {
     let mut builder = RegexBuilder::new(source);
     builder.unicode(false).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX);
     let compiled = Arc::new(Compiled(builder.build().ok()?));
-    in_use().insert(source.into(), Arc::downgrade(&compiled));
+    IN_USE.lock().insert(source.into(), Arc::downgrade(&compiled));
     Some(compiled)
 }
 
 impl Drop for Compiled {
     fn drop(&mut self) {
-        let mut in_use = in_use();
+        let mut in_use = IN_USE.lock();
         // Remove the entry only if it is unused: another thread may have compiled the same source again, and replaced
         // it.
         if in_use.get(self.0.as_str()).is_some_and(|known| known.strong_count() == 0) {
             in_use.remove(self.0.as_str());
         }
     }
-}
-
-fn in_use() -> MutexGuard<'static, BTreeMap<Box<str>, Weak<Compiled>>> {
-    IN_USE.lock().expect("nothing panics under this lock")
 }
 
 impl urlpattern::regexp::RegExp for Regexp {

@@ -11,10 +11,11 @@
 
 use std::mem;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -75,13 +76,13 @@ pub(super) struct MigrationGeneration(u32);
 impl StreamMigration {
     /// The URLs of the target nodes, shuffled so that the moving clients spread evenly over them.
     pub(super) fn shuffled_target_urls(&self) -> Vec<String> {
-        let mut nodes = self.target_urls.lock().expect(LOCK_NOT_POISONED).clone();
+        let mut nodes = self.target_urls.lock().clone();
         fastrand::shuffle(&mut nodes);
         nodes
     }
 
     pub(super) fn set_target_urls(&self, nodes: Vec<String>) {
-        *self.target_urls.lock().expect(LOCK_NOT_POISONED) = nodes;
+        *self.target_urls.lock() = nodes;
     }
 
     pub(super) fn streams_told_to_move(&self) -> u64 {
@@ -169,7 +170,7 @@ impl StreamMigrations {
         let fits = |pending_groups: &u16| notified_streams(*pending_groups) <= u64::from(MOVING_STREAMS_MAX);
         let pending_groups = (0..STREAM_GROUP_COUNT).find(fits).unwrap_or(STREAM_GROUP_COUNT);
 
-        let mut latest = self.latest.lock().expect(LOCK_NOT_POISONED);
+        let mut latest = self.latest.lock();
         *latest = Some(Arc::clone(&migration));
         self.pending_groups.send_replace(pending_groups);
         self.count.fetch_add(1, Ordering::Release);
@@ -232,7 +233,7 @@ impl StreamMigrations {
         while let Ok(pending_groups) =
             changes.wait_for(|pending_groups| *pending_groups > 0).await.map(|pending_groups| *pending_groups)
         {
-            let Some(migration) = self.latest.lock().expect(LOCK_NOT_POISONED).clone() else { return };
+            let Some(migration) = self.latest.lock().clone() else { return };
             let time_left = window_max.saturating_sub(migration.window + migration.started_at.elapsed());
             let turn = async {
                 sleep(NEXT_GROUP_CHECK_INTERVAL).await;
@@ -287,7 +288,7 @@ impl MigrationListener {
             return None;
         }
 
-        let latest = migrations.latest.lock().expect(LOCK_NOT_POISONED);
+        let latest = migrations.latest.lock();
         if u16::from(self.stream_group) < *migrations.pending_groups.borrow() {
             return None;
         }
@@ -326,8 +327,6 @@ impl MigrationListener {
         self.exempt_from_rebalancing = Some(migrations.exempt_from_rebalancing.token());
     }
 }
-
-const LOCK_NOT_POISONED: &str = "nothing panics while it is held";
 
 #[cfg(test)]
 mod tests {
@@ -428,8 +427,7 @@ mod tests {
     async fn a_migration_that_replaces_another_does_not_wait_for_the_old_targets() {
         let migrations = StreamMigrations::default();
         let _streams = Vec::from_iter((0..25_600).map(|_| migrations.listen()));
-        let targets_have_room =
-            |migration: Arc<StreamMigration>| ready(migration.target_urls.lock().unwrap()[0] == "empty");
+        let targets_have_room = |migration: Arc<StreamMigration>| ready(migration.target_urls.lock()[0] == "empty");
         let replace = async {
             migrations.begin(vec!["overloaded".to_owned()], MigrationScope::All, WINDOW);
             sleep(3 * NEXT_GROUP_CHECK_INTERVAL / 2).await;

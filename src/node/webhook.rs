@@ -1,9 +1,10 @@
 //! The webhook's progress: its replicated cursor, and the status that only the leader knows.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -84,11 +85,11 @@ impl WebhookStatus {
 
 impl WebhookState {
     pub(crate) fn status(&self) -> WebhookStatus {
-        lock(&self.status).clone()
+        self.status.lock().clone()
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut WebhookStatus)) {
-        change(&mut lock(&self.status));
+        change(&mut self.status.lock());
     }
 
     pub(crate) async fn skip_requested(&self) {
@@ -97,7 +98,7 @@ impl WebhookState {
 
     /// Consumes the operator's skip request, and returns whether it names `first`, the next message or gap to deliver.
     pub(crate) fn take_skip_request(&self, first: &StuckDelivery) -> bool {
-        lock(&self.delivery_to_skip).take().is_some_and(|skip| skip == *first)
+        self.delivery_to_skip.lock().take().is_some_and(|skip| skip == *first)
     }
 
     /// Returns the webhook's status. If `skip` is the position of the message or gap that blocks delivery, also tells
@@ -105,15 +106,11 @@ impl WebhookState {
     pub(crate) fn answer(&self, AskWebhook { skip }: AskWebhook) -> WebhookStatus {
         let status = self.status();
         if let Some(stuck) = status.stuck.as_ref().filter(|stuck| Some(stuck.position) == skip) {
-            *lock(&self.delivery_to_skip) = Some(stuck.clone());
+            *self.delivery_to_skip.lock() = Some(stuck.clone());
             self.skip_requested.notify_one();
         }
         status
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nothing panics under this lock")
 }
 
 impl Node {

@@ -49,9 +49,10 @@ mod schema;
 mod table;
 mod target;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -198,20 +199,16 @@ impl Outbox {
     }
 
     pub(crate) fn status(&self) -> Status {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     fn update(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut self.lock());
+        change(&mut self.0.lock());
     }
 
     fn update_leading(&self, change: impl FnOnce(&mut LeaderStatus)) {
-        if let Some(leading) = &mut self.lock().leading {
+        if let Some(leading) = &mut self.0.lock().leading {
             change(leading);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Status> {
-        self.0.lock().expect("nothing panics under this lock")
     }
 }

@@ -1,8 +1,9 @@
 //! Limits peer connections that are not authenticated yet.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum concurrent handshakes. A node needs a few milliseconds to authenticate.
@@ -23,7 +24,7 @@ pub(super) struct UnauthenticatedPeer {
 impl UnauthenticatedPeers {
     pub(super) fn add(self: &Arc<Self>) -> UnauthenticatedPeer {
         let evicted = CancellationToken::new();
-        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.0.lock();
         if queue.len() >= UNAUTHENTICATED_MAX
             && let Some(oldest) = queue.pop_front()
         {
@@ -45,7 +46,7 @@ impl Drop for UnauthenticatedPeer {
     fn drop(&mut self) {
         // An evicted connection has already been removed from the queue.
         if !self.evicted.is_cancelled() {
-            let mut queue = self.peers.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.peers.0.lock();
             self.evicted.cancel();
             queue.retain(|other| !other.is_cancelled());
         }
@@ -71,10 +72,10 @@ mod tests {
 
         queue.push_back(peers.add());
         assert_eq!(oldest.authenticate(pending::<()>()).await, None);
-        assert_eq!(peers.0.lock().expect("no panic").len(), UNAUTHENTICATED_MAX);
+        assert_eq!(peers.0.lock().len(), UNAUTHENTICATED_MAX);
         assert!(queue.iter().all(|other| !other.evicted.is_cancelled()), "nobody else left");
 
         drop(queue);
-        assert!(peers.0.lock().expect("no panic").is_empty());
+        assert!(peers.0.lock().is_empty());
     }
 }

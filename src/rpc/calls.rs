@@ -1,10 +1,10 @@
 //! The calls of one connection, on the caller's side.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -77,7 +77,7 @@ impl Calls {
 
     /// Queues a call and returns its id, or the call itself if the connection has ended.
     pub(super) fn push(&self, call: Call) -> Result<u64, Call> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.ended {
             return Err(call);
         }
@@ -90,12 +90,12 @@ impl Calls {
 
     /// Records a heartbeat, which shows that the peer is alive.
     pub(super) fn record_heartbeat(&self) {
-        self.lock().frames_received += 1;
+        self.state.lock().frames_received += 1;
     }
 
     /// Passes a response to the call that waits for it.
     pub(super) fn complete(&self, id: u64, response: Result<Bytes, CallError>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.frames_received += 1;
         if let Some(sent) = state.sent.remove(&id) {
             // Sending fails only if the caller has stopped waiting, so the error is ignored.
@@ -106,7 +106,7 @@ impl Calls {
     /// Handles the timeout of a call. If no frame has arrived since the call was sent, the network is probably
     /// partitioned, so the connection is closed.
     pub(super) fn expire(&self, id: u64) -> Expired {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Ok(at) = state.queue.binary_search_by_key(&id, |(id, _)| *id) {
             state.queue.remove(at);
             return Expired::InQueue;
@@ -125,7 +125,7 @@ impl Calls {
 
     /// Fails all remaining calls, because the connection has ended or couldn't be made.
     pub(super) fn end(&self, not_sent: &CallError, unanswered: &CallError) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.ended = true;
         for (_, call) in state.queue.drain(..) {
             let _ = call.response.send(Err(not_sent.clone()));
@@ -137,7 +137,7 @@ impl Calls {
 
     /// Moves queued calls to `frames`, except those whose caller has given up.
     fn send(&self, frames: &mut Vec<Frame>, bytes_max: usize) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let now = Instant::now();
         let mut bytes = 0;
         while bytes < bytes_max
@@ -160,10 +160,6 @@ impl Calls {
             let frames_received = state.frames_received;
             state.sent.insert(id, Sent { at: now, frames_received, response: call.response, _permit: call.permit });
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics under this lock")
     }
 }
 

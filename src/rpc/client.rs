@@ -2,10 +2,11 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -115,7 +116,7 @@ impl fmt::Debug for Peer {
 
 impl Inner {
     fn enqueue(&self, mut call: Call) -> (Arc<Calls>, u64) {
-        let mut connection = self.connection.lock().expect("nothing panics under this lock");
+        let mut connection = self.connection.lock();
         if let Some(connection) = &*connection {
             match connection.calls.push(call) {
                 Ok(id) => return (Arc::clone(&connection.calls), id),

@@ -1,8 +1,9 @@
 //! When other nodes were last heard from.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 use uuid::Uuid;
 
@@ -38,32 +39,28 @@ struct Contacts {
 impl LastContact {
     #[must_use]
     pub fn last(&self, node: NodeId) -> Option<Instant> {
-        self.lock().nodes.get(&node).copied()
+        self.0.lock().nodes.get(&node).copied()
     }
 
     /// Forgets nodes that have left.
     pub fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.lock().nodes.retain(|node, _| is_member(*node));
+        self.0.lock().nodes.retain(|node, _| is_member(*node));
     }
 
     /// The recent sightings, each with the other cluster's id, sorted in the order of [`Sighting`]'s variants.
     pub(crate) fn sightings(&self) -> Vec<(Sighting, Uuid)> {
-        let sightings = &mut self.lock().sightings;
+        let sightings = &mut self.0.lock().sightings;
         sightings.retain(|_, at| at.elapsed() < SIGHTING_TTL);
         sightings.keys().cloned().collect()
     }
 
     pub(crate) fn record_sighting(&self, sighting: Sighting, cluster: Uuid) {
-        self.lock().sightings.insert((sighting, cluster), Instant::now());
+        self.0.lock().sightings.insert((sighting, cluster), Instant::now());
     }
 
     /// Creates the recorder for a connection to `node`. It records nothing if the node's id is unknown.
     pub(super) fn recorder(&self, node: Option<NodeId>) -> ContactRecorder {
         ContactRecorder { nodes: self.clone(), node }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Contacts> {
-        self.0.lock().expect("nothing panics under this lock")
     }
 }
 
@@ -77,7 +74,7 @@ pub(super) struct ContactRecorder {
 impl ContactRecorder {
     pub(super) fn record(&self) {
         if let Some(node) = self.node {
-            self.nodes.lock().nodes.insert(node, Instant::now());
+            self.nodes.0.lock().nodes.insert(node, Instant::now());
         }
     }
 }

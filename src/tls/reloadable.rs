@@ -2,8 +2,9 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
 use tracing::{info, warn};
 
@@ -38,7 +39,7 @@ impl<T, const N: usize> Reloadable<T, N> {
     }
 
     pub(super) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Reads the files again. Rejected files are tried each time, since a certificate may not have been valid yet. Does
@@ -49,7 +50,7 @@ impl<T, const N: usize> Reloadable<T, N> {
     pub(super) fn reload(&self) -> Result<(), TlsError> {
         let files = read(&self.inputs);
         let digest = files.as_ref().ok().map(digest);
-        let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_read = self.last_read.lock();
         let has_changed = last_read.digest != digest;
         if !has_changed && last_read.is_in_use {
             return Ok(());
@@ -61,7 +62,7 @@ impl<T, const N: usize> Reloadable<T, N> {
         let certificate = self.inputs.first().map(ToString::to_string).unwrap_or_default();
         match built {
             Ok(value) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
+                *self.current.write() = Arc::new(value);
                 info!("reloaded the certificate in {certificate}");
                 Ok(())
             }

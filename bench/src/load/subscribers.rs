@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
@@ -185,7 +186,7 @@ impl Subscribers {
 
     /// Latencies from the (intended) sending of a message to its event, for sampled deliveries while measuring.
     pub(crate) fn latencies(&self) -> Summary {
-        lock(&self.shared.latencies).summary()
+        self.shared.latencies.lock().summary()
     }
 
     /// Waits until all messages have arrived on all streams, or a timeout, and returns the errors. `published` has the
@@ -193,7 +194,7 @@ impl Subscribers {
     pub(crate) async fn finish(mut self, published: &[u64]) -> Result<StreamChecks> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut failed_streams = 0;
-        let has_all = |subscriber: &Arc<Subscriber>| lock(&subscriber.checker).has_all(&subscriber.share.of(published));
+        let has_all = |subscriber: &Arc<Subscriber>| subscriber.checker.lock().has_all(&subscriber.share.of(published));
 
         // Failed streams receive nothing more, so the loop doesn't wait for them.
         while self.subscribers.iter().filter(|subscriber| !has_all(subscriber)).count() > failed_streams
@@ -211,7 +212,7 @@ impl Subscribers {
         let mut errors = DeliveryErrors::default();
         let mut orderings = BTreeMap::<_, BTreeSet<_>>::new();
         for subscriber in &self.subscribers {
-            let checker = lock(&subscriber.checker);
+            let checker = subscriber.checker.lock();
             errors += checker.errors(&subscriber.share.of(published));
             orderings.entry(subscriber.topic).or_default().insert(checker.order());
         }
@@ -230,7 +231,7 @@ async fn consume(number: u64, mut stream: Stream, subscriber: Arc<Subscriber>, s
         stream
             .read(|event| {
                 let Event::Message(lines) = event else { return };
-                let mut checker = lock(&subscriber.checker);
+                let mut checker = subscriber.checker.lock();
                 // The tag names the message's publisher, and its number among that publisher's messages to this topic.
                 let Some(tag) = codec.tag(lines).and_then(|tag| subscriber.share.renumber(tag)) else {
                     return checker.record_corrupt();
@@ -250,14 +251,10 @@ async fn consume(number: u64, mut stream: Stream, subscriber: Arc<Subscriber>, s
         shared.reads.fetch_add(1, Ordering::Relaxed);
         window.delivered(count);
         if !latencies.is_empty() && shared.measuring.load(Ordering::Relaxed) {
-            let mut all = lock(&shared.latencies);
+            let mut all = shared.latencies.lock();
             for latency_us in latencies {
                 all.record(latency_us);
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

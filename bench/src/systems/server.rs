@@ -5,10 +5,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::sleep;
@@ -156,7 +156,7 @@ pub(super) fn free_address() -> Result<SocketAddr> {
     };
 
     let (address, socket) = bound().context("no free port")?;
-    BOUND.lock().unwrap_or_else(PoisonError::into_inner).push(socket);
+    BOUND.lock().push(socket);
     Ok(address)
 }
 

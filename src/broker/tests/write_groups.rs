@@ -2,10 +2,10 @@
 //! A *write group* is one task that writes for several subscribers that have caught up.
 //! `logs` counts the in-memory topic buffers.
 
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
 use fastrand::Rng;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, timeout};
@@ -25,7 +25,7 @@ struct Connection {
 
 impl Connection {
     fn receive(&self, delivery: &Delivery) {
-        self.received.lock().expect("no panic").extend(event_ids(delivery));
+        self.received.lock().extend(event_ids(delivery));
     }
 }
 
@@ -70,7 +70,7 @@ impl Subscriber {
 
     async fn receives_up_to(&self, last: u64) {
         let expected: Vec<_> = (self.from + 1..=last).map(|position| position.to_string()).collect();
-        let received = || self.connection.received.lock().expect("no panic");
+        let received = || self.connection.received.lock();
         let arrived = async {
             while received().last() != expected.last() {
                 yield_now().await;

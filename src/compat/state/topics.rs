@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::domain::{Expiry, NewMessage, Pattern, Position, Seq, Timestamp, TopicName, TopicPolicy, TopicSettings};
@@ -94,7 +94,7 @@ impl Machine {
     pub fn policy(&self, topic: &TopicName) -> Option<&TopicPolicy> {
         static LENT: Mutex<BTreeMap<Vec<u8>, &TopicPolicy>> = Mutex::new(BTreeMap::new());
         let policy = TopicPolicy::from(self.policy_for(topic)?);
-        let mut lent = LENT.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lent = LENT.lock();
         Some(lent.entry(codec::encode_unversioned(&policy)).or_insert_with(|| Box::leak(Box::new(policy))))
     }
 

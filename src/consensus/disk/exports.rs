@@ -1,10 +1,11 @@
 //! The [snapshots](super::snapshot) that this node offers to others.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -83,7 +84,7 @@ pub(in crate::consensus) struct TransferGuard {
 impl TransferGuard {
     pub(in crate::consensus) fn complete(self) {
         self.exports.record_activity();
-        let mut until = self.exports.catch_up_until.lock().expect(NOT_POISONED);
+        let mut until = self.exports.catch_up_until.lock();
         *until = (*until).max(Some(Instant::now() + self.started.elapsed()));
     }
 
@@ -118,13 +119,17 @@ impl SnapshotExports {
     /// Whether a snapshot transfer is in progress or has just completed. After a transfer, the follower gets as much
     /// time to catch up as the transfer took.
     pub(super) fn is_follower_catching_up(&self) -> bool {
-        self.has_transfers() || *self.catch_up_until.lock().expect(NOT_POISONED) > Some(Instant::now())
+        self.has_transfers() || *self.catch_up_until.lock() > Some(Instant::now())
     }
 
     /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an
     /// interrupted transfer can resume.
     pub(in crate::consensus) fn current(&self) -> Option<SnapshotMeta> {
-        self.lock().last().filter(|newest| self.is_contiguous_with_log(newest)).map(|newest| newest.offer.meta.clone())
+        self.exported
+            .lock()
+            .last()
+            .filter(|newest| self.is_contiguous_with_log(newest))
+            .map(|newest| newest.offer.meta.clone())
     }
 
     /// Stops offering snapshots that end before `entry`. Once the log is purged up to `entry`, a follower couldn't
@@ -162,15 +167,15 @@ impl SnapshotExports {
     }
 
     fn was_active(&self, within: Duration) -> bool {
-        self.last_activity_at.lock().expect(NOT_POISONED).is_some_and(|at| at.elapsed() < within)
+        self.last_activity_at.lock().is_some_and(|at| at.elapsed() < within)
     }
 
     fn record_activity(&self) {
-        *self.last_activity_at.lock().expect(NOT_POISONED) = Some(Instant::now());
+        *self.last_activity_at.lock() = Some(Instant::now());
     }
 
     fn remove(&self, is_unwanted: impl Fn(&ExportedSnapshot) -> bool) {
-        let unwanted: Vec<_> = self.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
+        let unwanted: Vec<_> = self.exported.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
         if !unwanted.is_empty() {
             // Dropping an export may delete files, which blocks.
             task::drop_blocking(unwanted);
@@ -208,14 +213,14 @@ impl SnapshotExports {
             let lacks_verification = verification == Verification::UpFront && newest.content.digest().is_none();
             !lacks_verification && self.is_contiguous_with_log(newest) && newest.offer.meta.last_log_id >= min_id
         };
-        if let Some(newest) = self.lock().last_mut().filter(suffices) {
+        if let Some(newest) = self.exported.lock().last_mut().filter(suffices) {
             newest.last_used = Instant::now();
             return Ok(newest.offer.clone());
         }
 
         // A transfer that resumes skips blocks. Hashing them only at the end would make its last chunk time out.
         let checkpoint = SnapshotMeta::from(replica.last_checkpoint());
-        let resumable = self.partly_read.lock().expect(NOT_POISONED).clone().filter(|offer| offer.meta == checkpoint);
+        let resumable = self.partly_read.lock().clone().filter(|offer| offer.meta == checkpoint);
         let verification = if resumable.is_some() { Verification::UpFront } else { verification };
 
         let (meta, content) = export(replica, None, verification).await?;
@@ -230,7 +235,7 @@ impl SnapshotExports {
         };
         let content = Arc::new(content);
         let created_at = Instant::now();
-        self.lock().push(ExportedSnapshot {
+        self.exported.lock().push(ExportedSnapshot {
             offer: offer.clone(),
             content,
             created_at,
@@ -243,7 +248,7 @@ impl SnapshotExports {
     /// Reads a chunk, which has no data if the snapshot is gone or can't be read.
     pub(in crate::consensus) async fn read(&self, request: &ReadSnapshot) -> SnapshotChunk {
         let content =
-            self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
+            self.exported.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
                 exported.last_used = Instant::now();
                 exported.download = DownloadProgress::UnderWay;
                 Arc::clone(&exported.content)
@@ -256,7 +261,8 @@ impl SnapshotExports {
         let exports = self.clone();
         let read = task::spawn_blocking(move || {
             // An export that fails to read is dropped: it would keep reading the damaged segments even after a repair.
-            let forget = |_: &StoreError| exports.lock().retain(|exported| !Arc::ptr_eq(&exported.content, &content));
+            let forget =
+                |_: &StoreError| exports.exported.lock().retain(|exported| !Arc::ptr_eq(&exported.content, &content));
             content.read(offset, CHUNK_BYTES / 2).inspect_err(forget)
         });
         let mut data = match read.await.expect("reading never panics") {
@@ -271,10 +277,10 @@ impl SnapshotExports {
         };
         data.truncate(CHUNK_BYTES);
 
-        for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
+        for exported in self.exported.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
             let has_more = offset + (data.len() as u64) < exported.offer.bytes;
             exported.download = if has_more { DownloadProgress::UnderWay } else { DownloadProgress::Finished };
-            *self.partly_read.lock().expect(NOT_POISONED) = if has_more { Some(exported.offer.clone()) } else { None };
+            *self.partly_read.lock() = if has_more { Some(exported.offer.clone()) } else { None };
         }
         SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) }
     }
@@ -283,13 +289,7 @@ impl SnapshotExports {
     fn is_contiguous_with_log(&self, exported: &ExportedSnapshot) -> bool {
         exported.offer.meta.last_log_id.is_some_and(|last| last.index >= self.log_purged_upto.load(Ordering::Relaxed))
     }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<ExportedSnapshot>> {
-        self.exported.lock().expect(NOT_POISONED)
-    }
 }
-
-const NOT_POISONED: &str = "nothing panics under these locks";
 
 /// Identifies a snapshot whose digest isn't known yet.
 fn random_id() -> [u8; 32] {
@@ -405,7 +405,7 @@ mod tests {
         let (one, other) = tokio::join!(exports.offer(&replica, applied), exports.offer(&replica, applied));
         assert_eq!(one.expect("exported"), other.expect("exported"));
         first.abandon();
-        assert_eq!(exports.lock().len(), 1);
+        assert_eq!(exports.exported.lock().len(), 1);
         second.abandon();
         assert!(exports.current().is_none());
     }

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -47,11 +48,11 @@ pub struct Replica {
 
 #[derive(Debug)]
 struct Inner {
-    /// This is a `parking_lot` lock for fairness. With the standard lock, a search that runs in short steps reacquires
-    /// the lock before the woken writer runs, and can delay the apply loop for many steps.
-    state: parking_lot::RwLock<State>,
+    /// This lock must be fair. With the standard lock, a search that runs in short steps reacquires the lock before
+    /// the woken writer runs, and can delay the apply loop for many steps.
+    state: RwLock<State>,
     /// Write-locked while a snapshot is being loaded, so that readers of the state can wait for the load to finish.
-    snapshot_load_lock: parking_lot::RwLock<()>,
+    snapshot_load_lock: RwLock<()>,
     /// The current on-disk store. Installing a snapshot replaces it.
     store: RwLock<Store>,
     last_checkpoint: RwLock<StoreMetadata>,
@@ -101,8 +102,8 @@ impl Replica {
         let progress = watch::Sender::new(state.progress());
 
         let inner = Inner {
-            state: parking_lot::RwLock::new(state),
-            snapshot_load_lock: parking_lot::RwLock::default(),
+            state: RwLock::new(state),
+            snapshot_load_lock: RwLock::default(),
             store: RwLock::new(store),
             last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
@@ -138,7 +139,7 @@ impl Replica {
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
     #[must_use]
     pub fn store(&self) -> Store {
-        self.inner.store.read().expect(NOT_POISONED).clone()
+        self.inner.store.read().clone()
     }
 
     /// Returns an error that describes the damage, if any retained messages or idempotency keys can't be read.
@@ -178,7 +179,7 @@ impl Replica {
 
     /// When this node last applied a revocation, or was started.
     pub(crate) fn last_revocation(&self) -> Instant {
-        *self.inner.last_revocation.read().expect(NOT_POISONED)
+        *self.inner.last_revocation.read()
     }
 
     /// Reads the state without waiting for a snapshot to load, so that heartbeats are still answered (openraft makes
@@ -198,11 +199,11 @@ impl Replica {
     }
 
     pub(in crate::consensus) fn last_checkpoint(&self) -> StoreMetadata {
-        self.inner.last_checkpoint.read().expect(NOT_POISONED).clone()
+        self.inner.last_checkpoint.read().clone()
     }
 
     pub(super) fn set_last_checkpoint(&self, checkpoint_meta: StoreMetadata) {
-        *self.inner.last_checkpoint.write().expect(NOT_POISONED) = checkpoint_meta;
+        *self.inner.last_checkpoint.write() = checkpoint_meta;
     }
 
     /// Why the store can't be written, if it can't.
@@ -290,7 +291,7 @@ impl Replica {
         let snapshot_load_lock = self.inner.snapshot_load_lock.write();
         let (topics, old_store) = self.write_state(|state| {
             state.has_topics = false;
-            (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write().expect(NOT_POISONED), store))
+            (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write(), store))
         });
         drop(old_store);
 
@@ -306,7 +307,7 @@ impl Replica {
     }
 
     fn announce_revocations(&self, revocation_version: u64) {
-        *self.inner.last_revocation.write().expect(NOT_POISONED) = Instant::now();
+        *self.inner.last_revocation.write() = Instant::now();
         self.inner.revocation_version.send_replace(revocation_version);
     }
 }

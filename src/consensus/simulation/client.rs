@@ -1,9 +1,10 @@
 //! What all writers have in common: they send commands to random nodes, and record what comes of it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use super::history::{Clock, History};
@@ -32,7 +33,7 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn lock(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().expect("nothing panics under this lock")
+        self.record.lock()
     }
 }
 

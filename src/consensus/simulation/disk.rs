@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -82,19 +83,15 @@ impl Disk {
     }
 
     pub(super) fn set_delay(&self, delay: Duration) {
-        self.lock().delay = delay;
+        self.0.lock().delay = delay;
     }
 
     pub(super) fn hang(&self, duration: Duration) {
-        self.lock().hangs_until = Instant::now() + duration;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().hangs_until = Instant::now() + duration;
     }
 
     pub(super) fn cut_power(&self) {
-        let disk_state = &mut *self.lock();
+        let disk_state = &mut *self.0.lock();
         disk_state.incarnation += 1;
         let written = disk_state.rng.usize(..=disk_state.in_flight.len());
         disk_state.in_flight.drain(..).take(written).for_each(|change| disk_state.durable.apply(change));
@@ -104,7 +101,7 @@ impl Disk {
     pub(super) fn open(&self) -> Log {
         let (writer, work) = mpsc::unbounded_channel();
         let (incarnation, cached) = {
-            let disk_state = self.lock();
+            let disk_state = self.0.lock();
             (disk_state.incarnation, disk_state.durable.clone())
         };
         tokio::spawn(self.clone().write(incarnation, work));
@@ -116,7 +113,7 @@ impl Disk {
         let mut group = Vec::new();
         while work.recv_many(&mut group, usize::MAX).await > 0 {
             let (latency, lied) = {
-                let disk_state = &mut *self.lock();
+                let disk_state = &mut *self.0.lock();
                 if disk_state.incarnation != incarnation {
                     return;
                 }
@@ -131,7 +128,7 @@ impl Disk {
             }
             sleep(latency).await;
             {
-                let disk_state = &mut *self.lock();
+                let disk_state = &mut *self.0.lock();
                 if disk_state.incarnation != incarnation {
                     return;
                 }
@@ -143,12 +140,8 @@ impl Disk {
 }
 
 impl Log {
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.cached.lock().expect("nothing panics under this lock")
-    }
-
     fn queue(&self, changes: Vec<Change>, done: impl FnOnce() + Send + 'static) {
-        changes.iter().cloned().for_each(|change| self.content().apply(change));
+        changes.iter().cloned().for_each(|change| self.cached.lock().apply(change));
         // After a power failure no callback is called.
         let _ = self.writer.send((changes, Box::new(done)));
     }
@@ -163,7 +156,7 @@ impl Log {
     }
 
     fn range(&self, range: impl RangeBounds<u64>) -> Vec<RaftEntry> {
-        self.content().entries.range(range).map(|(_, entry)| entry.clone()).collect()
+        self.cached.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect()
     }
 }
 
@@ -183,7 +176,7 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.content().vote)
+        Ok(self.cached.lock().vote)
     }
 }
 
@@ -191,7 +184,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let last_log_id = self.content().entries.values().next_back().map(|entry| entry.log_id);
+        let last_log_id = self.cached.lock().entries.values().next_back().map(|entry| entry.log_id);
         Ok(LogState { last_purged_log_id: None, last_log_id })
     }
 

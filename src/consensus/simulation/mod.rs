@@ -37,10 +37,10 @@ use std::io::Write;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::Duration;
 use std::{env, iter, thread};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -336,7 +336,7 @@ fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<R
 /// Runs one seed at a time on each core. Returns the results in the order of the seeds.
 fn run_all(library: &Path, seeds: impl Iterator<Item = u64> + Send, seconds: u64) -> Vec<RunResult> {
     let seeds = Mutex::new(seeds);
-    let next = || seeds.lock().expect("nothing panics under this lock").next();
+    let next = || seeds.lock().next();
     let work = || iter::from_fn(next).map(|seed| (seed, run(library, seed, seconds, &[]))).collect::<Vec<_>>();
     let mut results: Vec<_> = thread::scope(|scope| {
         let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::OptionalSend;
@@ -14,6 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::disk::state_machine::{Snapshot, SnapshotData};
@@ -66,91 +67,87 @@ impl SimNetwork {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("nothing panics under this lock")
-    }
-
     pub(super) fn shortest_round_trip(&self) -> Duration {
-        Duration::from_micros(2 * self.lock().latency_micros.start)
+        Duration::from_micros(2 * self.0.lock().latency_micros.start)
     }
 
     /// The wall clock of all nodes and clients. That of the process stands still.
     pub(super) fn now(&self) -> Timestamp {
-        Timestamp::now().plus(self.lock().started.elapsed())
+        Timestamp::now().plus(self.0.lock().started.elapsed())
     }
 
     pub(super) fn connect(&self, node: NodeId, process: Process) {
-        self.lock().processes.insert(node, process);
+        self.0.lock().processes.insert(node, process);
     }
 
     pub(super) fn disconnect(&self, node: NodeId) -> Option<Process> {
-        self.lock().processes.remove(&node)
+        self.0.lock().processes.remove(&node)
     }
 
     pub(super) fn process(&self, node: NodeId) -> Option<Process> {
-        self.lock().processes.get(&node).cloned()
+        self.0.lock().processes.get(&node).cloned()
     }
 
     pub(super) fn processes(&self) -> Vec<Process> {
-        self.lock().processes.values().cloned().collect()
+        self.0.lock().processes.values().cloned().collect()
     }
 
     pub(super) fn add_desired_member(&self, node: NodeId) {
-        self.lock().desired.insert(node);
+        self.0.lock().desired.insert(node);
     }
 
     pub(super) fn remove_desired_member(&self, node: NodeId) {
-        self.lock().desired.remove(&node);
+        self.0.lock().desired.remove(&node);
     }
 
     pub(super) fn desired_members(&self) -> BTreeSet<NodeId> {
-        self.lock().desired.clone()
+        self.0.lock().desired.clone()
     }
 
     pub(super) fn request(&self, node: NodeId, request: Request) {
-        self.lock().requests.insert(node, request);
+        self.0.lock().requests.insert(node, request);
     }
 
     /// Those of the ephemeral nodes that can send them.
     pub(super) fn requests(&self) -> Vec<(NodeId, Request)> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let can_send = |node: &NodeId| inner.processes.contains_key(node) && !inner.hung.contains(node);
         inner.requests.clone().into_iter().filter(|(node, _)| can_send(node)).collect()
     }
 
     pub(super) fn set_hung(&self, node: NodeId, is_hung: bool) {
-        let hung = &mut self.lock().hung;
+        let hung = &mut self.0.lock().hung;
         hung.remove(&node);
         hung.extend(is_hung.then_some(node));
     }
 
     pub(super) fn last_contact(&self, from: NodeId, to: NodeId) -> Option<Instant> {
-        self.lock().arrived.get(&(from, to)).copied()
+        self.0.lock().arrived.get(&(from, to)).copied()
     }
 
     /// Cuts the links between this node and all running ones, in both directions.
     pub(super) fn isolate(&self, node: NodeId) {
-        let inner = &mut *self.lock();
+        let inner = &mut *self.0.lock();
         let others = inner.processes.keys().filter(|other| **other != node);
         inner.cut.extend(others.flat_map(|other| [(node, *other), (*other, node)]));
     }
 
     pub(super) fn cut_one_way(&self, from: NodeId, to: NodeId) {
-        self.lock().cut.insert((from, to));
+        self.0.lock().cut.insert((from, to));
     }
 
     pub(super) fn heal(&self) {
-        self.lock().cut.clear();
+        self.0.lock().cut.clear();
     }
 
     /// Delays one message. Returns whether it arrives.
     async fn transmit(&self, from: NodeId, to: NodeId) -> bool {
         let (latency, lost) = {
-            let inner = &mut *self.lock();
+            let inner = &mut *self.0.lock();
             (Duration::from_micros(inner.rng.u64(inner.latency_micros.clone())), inner.rng.u32(..LOSS_ONE_IN) == 0)
         };
         sleep(latency).await;
-        let inner = &mut *self.lock();
+        let inner = &mut *self.0.lock();
         let is_cut = inner.cut.contains(&(from, to)) || inner.hung.contains(&from) || inner.hung.contains(&to);
         inner.arrived.extend((!lost && !is_cut).then(|| ((from, to), Instant::now())));
         !lost && !is_cut

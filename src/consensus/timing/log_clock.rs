@@ -11,9 +11,10 @@
 //! Followers have the same clock, since they may be the next leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::time::clock_gettime;
 use tracing::{info, warn};
 
@@ -75,7 +76,7 @@ impl LogClock {
     /// a follower it is early by the time that the leader's last status took to arrive.
     pub(crate) fn leader_time(&self, leader: Option<NodeId>) -> Timestamp {
         let log = self.replica.read_state(|state| state.machine.time());
-        let mut clocks = self.clocks.lock().expect(NOT_POISONED);
+        let mut clocks = self.clocks.lock();
         if let Some(clock) = leader.and_then(|leader| clocks.peer_boot_times.get(&leader).copied()) {
             let now = monotonic_time();
             // Subtract a millisecond to keep the result a lower bound: rounding two readings of the monotonic clock can
@@ -114,7 +115,7 @@ impl LogClock {
     pub(crate) fn peer_clock_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
         let log = self.now();
         let now = monotonic_time();
-        let clocks = self.clocks.lock().expect(NOT_POISONED);
+        let clocks = self.clocks.lock();
         clocks
             .peer_boot_times
             .iter()
@@ -125,18 +126,18 @@ impl LogClock {
     /// Notes the time that another node has just sent, unless its version sends none.
     pub(crate) fn record_peer_time(&self, node: NodeId, time: Option<Timestamp>) {
         if let Some(time) = time {
-            self.clocks.lock().expect(NOT_POISONED).peer_boot_times.insert(node, time.minus(monotonic_time()));
+            self.clocks.lock().peer_boot_times.insert(node, time.minus(monotonic_time()));
         }
     }
 
     /// Forgets the clocks of nodes that have left.
     pub(crate) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.clocks.lock().expect(NOT_POISONED).peer_boot_times.retain(|node, _| is_member(*node));
+        self.clocks.lock().peer_boot_times.retain(|node, _| is_member(*node));
     }
 
     fn readings(&self) -> ClockReadings {
         let log = self.replica.read_state(|state| state.machine.time());
-        let mut clocks = self.clocks.lock().expect(NOT_POISONED);
+        let mut clocks = self.clocks.lock();
         let readings = clocks.read(Timestamp::now(), monotonic_time(), log);
         let offset = readings.offset();
         let had_warned = std::mem::replace(&mut clocks.has_warned_of_offset, offset.is_large());
@@ -150,8 +151,6 @@ impl LogClock {
         readings
     }
 }
-
-const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// The monotonic clock: the time since this machine was started, including sleep.
 fn monotonic_time() -> Duration {

@@ -10,12 +10,12 @@
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
-use std::sync::RwLock;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::time::{self, Instant};
 
@@ -23,8 +23,6 @@ use super::stalls::STALLS;
 
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
 static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
-
-const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// How often a sleeping timer rechecks its deadline while Raft's clock is slowed. If the clock returns to normal speed,
 /// the timer must notice, or a leader's next heartbeat would come after its followers' timeouts.
@@ -68,18 +66,18 @@ impl Clock {
 }
 
 pub(in crate::consensus) fn network_scale() -> u32 {
-    CLOCK.read().expect(NOT_POISONED).network_scale
+    CLOCK.read().network_scale
 }
 
 pub(in crate::consensus) fn set_network_scale(scale: u32) {
-    CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.network_scale = scale);
+    CLOCK.write().change_rate(Instant::now(), |clock| clock.network_scale = scale);
 }
 
 pub(super) fn set_election_scale(scale: u32) {
     // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
     // time.
     if !cfg!(test) {
-        CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.election_scale = scale);
+        CLOCK.write().change_rate(Instant::now(), |clock| clock.election_scale = scale);
     }
 }
 
@@ -102,13 +100,13 @@ fn set_load_scale(scale: u32) {
     // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
     // time.
     if !cfg!(test) {
-        CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.load_scale = scale);
+        CLOCK.write().change_rate(Instant::now(), |clock| clock.load_scale = scale);
     }
 }
 
 /// Converts a duration on Raft's clock, which may be slowed, to real time.
 pub(in crate::consensus) fn scale_timeout(duration: Duration) -> Duration {
-    duration.saturating_mul(CLOCK.read().expect(NOT_POISONED).timeout_scale())
+    duration.saturating_mul(CLOCK.read().timeout_scale())
 }
 
 /// An instant on Raft's clock, which may run slower than real time.
@@ -117,7 +115,7 @@ pub(crate) struct RaftInstant(Instant);
 
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Self(CLOCK.read().expect(NOT_POISONED).reading_at(Instant::now()))
+        Self(CLOCK.read().reading_at(Instant::now()))
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Self> {

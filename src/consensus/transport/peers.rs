@@ -1,9 +1,11 @@
 //! The connections to the other nodes: one for each node and channel (traffic class), shared by all callers.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::call::AskError;
 use super::wire::Identify;
@@ -55,10 +57,10 @@ impl Peers {
     /// a new address, the new address is used instead. The connection is opened on first use.
     #[must_use]
     pub fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
-        let announced = node.and_then(|node| self.lock().announced.get(&node).cloned());
+        let announced = node.and_then(|node| self.addresses.lock().announced.get(&node).cloned());
         let address = announced.as_deref().unwrap_or(address);
 
-        let mut connections = self.connections.lock().expect("nothing panics under this lock");
+        let mut connections = self.connections.lock();
         if connections.len() > CONNECTIONS_MAX {
             connections.clear();
         }
@@ -92,29 +94,25 @@ impl Peers {
 
     /// Sets the peer addresses from the Raft membership.
     pub(in crate::consensus) fn set_addresses(&self, members: BTreeMap<NodeId, String>) {
-        let addresses = &mut *self.lock();
+        let addresses = &mut *self.addresses.lock();
         addresses.announced.retain(|node, _| members.get(node) == addresses.members.get(node));
         addresses.members = members;
     }
 
     /// Records the address that a member has announced. It is used until the membership gives the member another one.
     pub(in crate::consensus) fn record_announced_address(&self, node: NodeId, address: &str) {
-        self.lock().announced.insert(node, address.to_owned());
+        self.addresses.lock().announced.insert(node, address.to_owned());
     }
 
     /// Forgets the announced addresses. They aren't needed while a leader keeps the membership up to date.
     pub(in crate::consensus) fn forget_announced_addresses(&self) {
-        self.lock().announced.clear();
+        self.addresses.lock().announced.clear();
     }
 
     /// The current peer address of a member, if known.
     pub(in crate::consensus) fn address(&self, node: NodeId) -> Option<String> {
-        let addresses = self.lock();
+        let addresses = self.addresses.lock();
         addresses.announced.get(&node).or_else(|| addresses.members.get(&node)).cloned()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Addresses> {
-        self.addresses.lock().expect("nothing panics under this lock")
     }
 
     /// An id for a run of pipelined appends, unique since this node started.

@@ -5,10 +5,11 @@
 //! holds such an append back, but only if the last one was followed by an entry that soon, and if no follower has
 //! forwarded a write lately. Subscribers and reads on followers may then see a message up to 2 ms later.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 /// How long an append that carries only the commit index is delayed, in case a new entry can carry it instead. The
@@ -18,8 +19,6 @@ const EMPTY_APPEND_DELAY_MAX: Duration = Duration::from_millis(1);
 /// For this long after a follower has forwarded a write, commits are announced without delay, since the follower's
 /// client is waiting. If a commit takes longer, the delay is negligible.
 const PAUSE_AFTER_FORWARDED_WRITE: Duration = Duration::from_millis(100);
-
-const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// Briefly delays commit notifications, so that the next entry can carry them. The connections to all followers share
 /// it.
@@ -32,11 +31,11 @@ impl CommitPiggyback {
     /// Stops holding back commit notifications for a while. Call this when a follower forwards a write, because the
     /// follower answers its client only once it has learnt of the commit.
     pub(in crate::consensus) fn pause(&self) {
-        *self.paused_until.lock().expect(NOT_POISONED) = Some(Instant::now() + PAUSE_AFTER_FORWARDED_WRITE);
+        *self.paused_until.lock() = Some(Instant::now() + PAUSE_AFTER_FORWARDED_WRITE);
     }
 
     fn is_paused(&self) -> bool {
-        self.paused_until.lock().expect(NOT_POISONED).is_some_and(|until| Instant::now() < until)
+        self.paused_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Filters the stream of appends to one follower. Under load, it drops an empty append if the next append follows

@@ -1,13 +1,14 @@
 //! Handles Raft's requests from the peer port.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
@@ -107,7 +108,7 @@ impl Consensus {
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
     fn record_append(&self, reply: &AppendReply) {
         if reply.is_ok() {
-            *self.inner.last_append.lock().expect(NOT_POISONED) = RaftInstant::now();
+            *self.inner.last_append.lock() = RaftInstant::now();
         }
     }
 
@@ -206,16 +207,14 @@ impl AppendPipeline {
         }
         let session = self.session.as_ref()?;
 
-        session.repliers.lock().expect(NOT_POISONED).push_back(request.replier);
+        session.repliers.lock().push_back(request.replier);
         if session.requests.send(append).await.is_err() {
             // openraft has stopped reading this run of appends, so the pending ones get no response.
-            session.repliers.lock().expect(NOT_POISONED).clear();
+            session.repliers.lock().clear();
         }
         Some(())
     }
 }
-
-const NOT_POISONED: &str = "nothing panics under these locks";
 
 impl AppendSession {
     fn start(consensus: &Consensus, number: u64) -> Self {
@@ -230,10 +229,10 @@ impl AppendSession {
             while let Some(Ok(reply)) = replies.next().await {
                 let reply = reply.map_err(Into::into);
                 consensus.record_append(&reply);
-                let Some(replier) = waiting.lock().expect(NOT_POISONED).pop_front() else { return };
+                let Some(replier) = waiting.lock().pop_front() else { return };
                 let _ = replier.respond(Append::respond(&reply));
             }
-            waiting.lock().expect(NOT_POISONED).clear();
+            waiting.lock().clear();
         });
         Self { number, requests, repliers }
     }
@@ -312,7 +311,7 @@ mod tests {
             let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
             handle(&consensus, Append { session: 1, request }).await.is_ok()
         };
-        let last_append = || *consensus.inner.last_append.lock().expect(NOT_POISONED);
+        let last_append = || *consensus.inner.last_append.lock();
         let before = last_append();
         assert!(!append(0).await, "from a former leader");
         assert_eq!(last_append(), before);

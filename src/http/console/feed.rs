@@ -4,12 +4,13 @@
 //! nodes of other versions.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::api::cluster::ClusterBody;
@@ -84,7 +85,7 @@ impl Sampler {
 
     /// Returns the cached status sample as an SSE event, after refreshing it if it is too old.
     fn newest_sample(&self, app: &App) -> Bytes {
-        let newest_sample = || self.newest_sample.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest_sample = || self.newest_sample.lock();
         if let Some((_, event)) = newest_sample().as_ref().filter(|(at, _)| at.elapsed() < SAMPLE_CACHE_TTL) {
             return event.clone();
         }

@@ -5,9 +5,10 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use flate2::{Compress, Compression, FlushCompress};
+use parking_lot::Mutex;
 
 use crate::broker::Chunk;
 
@@ -53,13 +54,13 @@ struct Cache {
 pub(super) fn get_or_compress(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fragment>, usize) {
     let dictionary = before.map_or(&[][..], Fragment::next_dictionary);
     let key = (before.map_or(0, |fragment| fragment.next_dictionary_checksum), crc32fast::hash(text), text.len());
-    let known = lock_cache().fragments.get(&key).cloned();
+    let known = CACHE.lock().fragments.get(&key).cloned();
     if let Some(fragment) = known.filter(|fragment| fragment.dictionary_and_text() == (dictionary, text)) {
         return (fragment, 0);
     }
 
     let fragment = Arc::new(Fragment::new(dictionary, text));
-    let mut cache = lock_cache();
+    let mut cache = CACHE.lock();
     // If another thread has cached the same fragment meanwhile, that copy stays, since its streams refer to it.
     let fragment = cache
         .fragments
@@ -69,10 +70,6 @@ pub(super) fn get_or_compress(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fr
         .unwrap_or(fragment);
     cache.insert(key, &fragment);
     (fragment, text.len())
-}
-
-fn lock_cache() -> MutexGuard<'static, Cache> {
-    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cache {

@@ -15,7 +15,7 @@ mod tests;
 
 use std::convert::Infallible;
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use axum::extract::FromRequestParts;
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, VARY};
@@ -24,6 +24,7 @@ use axum::http::{HeaderMap, HeaderName};
 use crc32fast::Hasher;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -149,12 +150,12 @@ pub(super) struct CompressedChunk {
 impl Encoder {
     /// Compresses a chunk. The caller must write every result, in the order of the calls.
     pub(super) fn encode(&self, chunk: &Chunk) -> CompressedChunk {
-        self.lock().encode(chunk)
+        self.sent.lock().encode(chunk)
     }
 
     /// Returns the final block and the gzip trailer.
     pub(super) fn finish(&self) -> Chunk {
-        let mut sent = self.lock();
+        let mut sent = self.sent.lock();
         let mut out = sent.new_chunk_buffer();
         out.push(&LAST_BLOCK);
         out.push(&sent.checksum.clone().finalize().to_le_bytes());
@@ -164,7 +165,7 @@ impl Encoder {
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.lock().framing_sent == FramingSent::Trailer
+        self.sent.lock().framing_sent == FramingSent::Trailer
     }
 
     /// Returns a sink that compresses chunks and passes them to `connection`. Every call must pass the same connection.
@@ -172,15 +173,11 @@ impl Encoder {
         self.connection.get_or_init(|| Arc::clone(connection));
         self.clone()
     }
-
-    fn lock(&self) -> MutexGuard<'_, GzipState> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Sink for Encoder {
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool {
-        let mut sent = self.lock();
+        let mut sent = self.sent.lock();
 
         // Encode with a copy of the gzip state, because the state must not advance if the connection rejects the chunk.
         let mut after = sent.clone();

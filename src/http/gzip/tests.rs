@@ -17,7 +17,7 @@ struct Wire {
 impl Sink for Wire {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
         let is_taken = !self.is_full.load(Ordering::Relaxed);
-        self.bytes.lock().expect("no panic").extend(if is_taken { chunk.as_ref() } else { &[] });
+        self.bytes.lock().extend(if is_taken { chunk.as_ref() } else { &[] });
         is_taken
     }
 }
@@ -67,13 +67,13 @@ proptest! {
                     _ => wire.try_send(&encoder.encode(chunk).chunk, Position::ZERO, Instant::now()),
                 };
                 plain.extend(if is_sent { chunk.as_ref() } else { &[] });
-                let unread = wire.bytes.lock().expect("no panic")[usize::try_from(inflater.total_in())?..].to_vec();
+                let unread = wire.bytes.lock()[usize::try_from(inflater.total_in())?..].to_vec();
                 inflated.reserve(chunk.as_ref().len() + 1);
                 inflater.decompress_vec(&unread, &mut inflated, FlushDecompress::Sync)?;
                 prop_assert!(inflated == plain);
                 prop_assert!(!is_sent || unread.ends_with(&SYNC_FLUSH[1..]));
             }
-            let mut whole = wire.bytes.lock().expect("no panic").clone();
+            let mut whole = wire.bytes.lock().clone();
             whole.extend(encoder.finish().as_ref());
             // This one checks the trailer.
             let mut inflated = Vec::new();

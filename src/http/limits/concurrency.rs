@@ -1,7 +1,9 @@
 //! Concurrency limits per key, such as an IP address.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// A semaphore for each key. Keys without permits take no memory.
 #[derive(Debug)]
@@ -24,7 +26,7 @@ impl<K: Clone + Ord> ConcurrencyLimit<K> {
 
     /// Returns `None` if the key has reached its limit.
     pub(crate) fn acquire(self: &Arc<Self>, key: K) -> Option<Permit<K>> {
-        let mut acquired = self.acquired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acquired = self.acquired.lock();
         let count = acquired.entry(key.clone()).or_default();
         if *count >= self.max_per_key {
             return None;
@@ -35,14 +37,14 @@ impl<K: Clone + Ord> ConcurrencyLimit<K> {
 
     /// How many permits the key can still acquire.
     pub(crate) fn available(&self, key: &K) -> usize {
-        let acquired = self.acquired.lock().unwrap_or_else(PoisonError::into_inner);
+        let acquired = self.acquired.lock();
         self.max_per_key - acquired.get(key).copied().unwrap_or_default()
     }
 }
 
 impl<K: Ord> Drop for Permit<K> {
     fn drop(&mut self) {
-        let mut acquired = self.limit.acquired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acquired = self.limit.acquired.lock();
         if let Some(count) = acquired.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
@@ -67,6 +69,6 @@ mod tests {
         let again = limit.acquire("a");
         assert!(again.is_some() && limit.acquire("a").is_none());
         drop((two, again));
-        assert!(limit.acquired.lock().expect("no panic").is_empty());
+        assert!(limit.acquired.lock().is_empty());
     }
 }

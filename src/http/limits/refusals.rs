@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -86,7 +86,7 @@ impl Refusals {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Limit, RecentRefusals>> {
-        let mut refusing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refusing = self.0.lock();
         refusing.retain(|_, last| last.last_refused_at.elapsed() < FORGET_REFUSALS_AFTER);
         refusing
     }

@@ -1,8 +1,9 @@
 //! The body of an SSE response.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tracing::debug;
 
@@ -25,7 +26,7 @@ pub(crate) struct PendingEvents(Arc<Mutex<Option<Events>>>);
 
 impl PendingEvents {
     pub(crate) fn take(&self) -> Option<Events> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

@@ -4,9 +4,10 @@
 //! `EventSource` for good. So behind a trusted proxy, new connections wait in the kernel's backlog, and are answered as the
 //! reserved connections become free.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -73,14 +74,8 @@ type ConnectionPermits = (OwnedSemaphorePermit, Option<Permit<ClientIp>>);
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
         if let Some(ip_charges) = &self.address {
-            ip_charges.lock().permit = None;
+            ip_charges.0.lock().permit = None;
         }
-    }
-}
-
-impl PerIpCharges {
-    fn lock(&self) -> MutexGuard<'_, PerIpChargeState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -228,7 +223,7 @@ impl ConnectionAdmission {
         let forwarded = if is_direct { None } else { client.map(acquire).transpose()? };
 
         // The connection itself is counted once, with its first stream.
-        let mut permits = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permits = self.0.stream_permits.lock();
         if permits.is_none() {
             let acquired = quota.acquire(if is_direct { client } else { None });
             *permits = Some(acquired.map_err(|reason| reason.limit().unwrap_or(Limit::Connections))?);
@@ -239,7 +234,7 @@ impl ConnectionAdmission {
     /// Counts a waiting request against the limit on stream connections until the result is dropped, so that it doesn't
     /// occupy a connection reserved for other requests.
     pub(crate) fn admit_pending_stream(&self) -> Result<Option<OwnedSemaphorePermit>, Limit> {
-        let is_counted = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_counted = self.0.stream_permits.lock().is_some();
         if is_counted {
             return Ok(None);
         }
@@ -254,7 +249,7 @@ impl ConnectionAdmission {
     /// limit on open connections.
     pub(crate) fn exempt_backend_from_ip_limits(&self, is_service: bool) {
         let Some((ip, ip_charges)) = &self.0.address else { return };
-        let mut charges = ip_charges.lock();
+        let mut charges = ip_charges.0.lock();
         if std::mem::take(&mut charges.counts_against_connection_rate) {
             self.0.admission.connection_rate_per_ip.give_back(ip);
         }

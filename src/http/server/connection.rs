@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use axum::BoxError;
@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::debug;
@@ -83,7 +84,7 @@ where
     }
 
     outcome?;
-    let stream = next.lock().unwrap_or_else(PoisonError::into_inner).take().ok_or(CloseReason::Client)?;
+    let stream = next.lock().take().ok_or(CloseReason::Client)?;
     let transport = Arc::new(StreamSocket::new(socket, stream_head, stall_timeout));
     Ok(SseWriter { transport, stream, abort: server.abort.clone() })
 }
@@ -125,7 +126,7 @@ fn handle<S: Service>(
         let (mut response, is_last) = match response {
             ServiceResponse::Stream(stream) if version == Version::HTTP_11 && is_read => {
                 let (head, stream) = stream.into_parts();
-                *next.lock().unwrap_or_else(PoisonError::into_inner) = Some(stream);
+                *next.lock() = Some(stream);
                 in_flight.begin_stream();
                 (Response::from_parts(head, ResponseBody::head_only(in_flight)), true)
             }

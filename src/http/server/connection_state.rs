@@ -1,11 +1,12 @@
 //! A connection's activity and timeouts.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use axum::http::Version;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Limits;
@@ -72,7 +73,7 @@ impl ConnectionState {
 
     /// When to close the connection if nothing happens. Pending while requests are in flight.
     pub(super) fn poll_deadline(&self, cx: &mut Context<'_>) -> Poll<Instant> {
-        let mut activity = self.activity();
+        let mut activity = self.activity.lock();
         if activity.requests_in_flight == 0 {
             return Poll::Ready(activity.deadline);
         }
@@ -93,7 +94,7 @@ impl ConnectionState {
     }
 
     pub(super) fn record_bytes_read(&self, count: usize) {
-        let mut activity = self.activity();
+        let mut activity = self.activity.lock();
         activity.has_read = true;
         if activity.requests_in_flight == 0 {
             activity.head_bytes += count;
@@ -106,12 +107,12 @@ impl ConnectionState {
 
     /// Whether anything was read since the last call.
     pub(super) fn take_has_read(&self) -> bool {
-        std::mem::take(&mut self.activity().has_read)
+        std::mem::take(&mut self.activity.lock().has_read)
     }
 
     /// The bytes remaining under the header size limit `max`.
     pub(super) fn remaining_head_bytes(&self, max: usize) -> usize {
-        let activity = self.activity();
+        let activity = self.activity.lock();
         if activity.requests_in_flight > 0 { usize::MAX } else { max.saturating_sub(activity.head_bytes) }
     }
 
@@ -130,7 +131,7 @@ impl ConnectionState {
 
     /// Whether the responses to all requests so far were written completely.
     pub(super) fn is_between_responses(&self) -> bool {
-        self.activity().requests_in_flight == 0 && self.is_flushed.load(Ordering::Relaxed)
+        self.activity.lock().requests_in_flight == 0 && self.is_flushed.load(Ordering::Relaxed)
     }
 
     pub(super) fn mark_write_stalled(&self) {
@@ -159,21 +160,16 @@ impl ConnectionState {
 
     /// Whether hyper is writing the events of a stream.
     pub(super) fn is_streaming(&self) -> bool {
-        self.activity().is_streaming
+        self.activity.lock().is_streaming
     }
 
     /// Counts a request as in flight until the result is dropped.
     pub(super) fn begin_request(self: &Arc<Self>, version: Version) -> InFlightRequestGuard {
-        let mut activity = self.activity();
+        let mut activity = self.activity.lock();
         activity.requests_in_flight += 1;
         activity.head_bytes = 0;
         drop(activity);
         InFlightRequestGuard { state: Arc::clone(self), is_http1: version < Version::HTTP_2 }
-    }
-
-    fn activity(&self) -> MutexGuard<'_, Activity> {
-        // Poisoning can be ignored, because no code panics while it holds this lock.
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -193,7 +189,7 @@ impl InFlightRequestGuard {
 
     /// Records that the response is a stream, and that hyper writes all of it.
     pub(super) fn stream_through_hyper(&self) {
-        self.state.activity().is_streaming = true;
+        self.state.activity.lock().is_streaming = true;
     }
 
     /// Records that the request is answered before its body was read to the end.
@@ -206,7 +202,7 @@ impl Drop for InFlightRequestGuard {
     fn drop(&mut self) {
         // The end of the response may still be buffered.
         self.state.is_flushed.store(false, Ordering::Relaxed);
-        let mut activity = self.state.activity();
+        let mut activity = self.state.activity.lock();
         activity.requests_in_flight -= 1;
         activity.is_streaming = false;
         activity.expects_head = self.is_http1;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::http::limits::{ClientIp, Remote};
@@ -72,7 +72,7 @@ impl IdleConnections {
     /// Registers a connection as idle until the result is dropped. `deadline` is when it times out.
     pub(super) fn add(&self, remote: Remote, had_request: bool, deadline: Instant) -> Idle<'_> {
         let Remote { rate_limit_ip: ip, is_proxied, .. } = remote;
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         queue.last_sequence_number += 1;
         let rank = EvictionRank { is_proxied, had_request, sequence_number: queue.last_sequence_number };
         queue.by_rank.insert(rank, Entry { ip, idle_since: Instant::now(), waker: Waker::noop().clone() });
@@ -91,14 +91,10 @@ impl IdleConnections {
     }
 
     fn close(&self, choose: impl FnOnce(&EvictionQueue) -> Option<EvictionRank>) {
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         if let Some(waker) = choose(&queue).and_then(|rank| queue.remove(rank)) {
             waker.wake();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, EvictionQueue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -118,7 +114,7 @@ impl Idle<'_> {
 
     /// Ready when the connection is evicted.
     pub(super) fn poll_close(&self, cx: &Context<'_>) -> Poll<()> {
-        match self.connections.lock().by_rank.get_mut(&self.rank) {
+        match self.connections.0.lock().by_rank.get_mut(&self.rank) {
             Some(Entry { waker, .. }) => {
                 waker.clone_from(cx.waker());
                 Poll::Pending
@@ -130,7 +126,7 @@ impl Idle<'_> {
 
 impl Drop for Idle<'_> {
     fn drop(&mut self) {
-        self.connections.lock().remove(self.rank);
+        self.connections.0.lock().remove(self.rank);
     }
 }
 
@@ -176,7 +172,7 @@ mod tests {
         connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
         drop((idle, silent));
-        let queue = connections.lock();
+        let queue = connections.0.lock();
         assert!(queue.by_rank.is_empty() && queue.by_ip.is_empty());
     }
 }

@@ -12,12 +12,12 @@
 use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout};
@@ -76,7 +76,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
     async fn write_bytes(&self, bytes: &Bytes) -> Result<(), CloseReason> {
         let mut has_begun = false;
         poll_fn(|cx| {
-            let mut state = self.lock();
+            let mut state = self.0.lock();
             if !has_begun {
                 if !state.first_write_buffer.is_empty()
                     && state.first_write_buffer.len() + bytes.len() <= FIRST_WRITE_BYTES_MAX
@@ -92,10 +92,6 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
         })
         .await
     }
-
-    fn lock(&self) -> MutexGuard<'_, State<I>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSocket<I> {
@@ -105,7 +101,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
 
     /// Finishes the broker's writes, until the client closes the connection, stops reading, or sends too much.
     fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.task.clone_from(cx.waker());
         if let Poll::Ready(Err(reason)) = state.poll_flush(cx) {
             return Poll::Ready(reason);
@@ -126,11 +122,11 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
 
     async fn end(&self) -> Result<(), CloseReason> {
         self.write_bytes(&LAST_CHUNK).await?;
-        poll_fn(|cx| self.lock().poll_flush(cx)).await?;
+        poll_fn(|cx| self.0.lock().poll_flush(cx)).await?;
 
         // Without a shutdown, unread data from the client would reset the connection before the client has read the end.
-        let stall_timeout = self.lock().stall_timeout;
-        let _ = timeout(stall_timeout, poll_fn(|cx| Pin::new(&mut self.lock().io).poll_shutdown(cx))).await;
+        let stall_timeout = self.0.lock().stall_timeout;
+        let _ = timeout(stall_timeout, poll_fn(|cx| Pin::new(&mut self.0.lock().io).poll_shutdown(cx))).await;
         Ok(())
     }
 }
@@ -138,7 +134,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
 /// Lets the broker write directly to the socket.
 impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.is_flushed() {
             return false;
         }

@@ -2,9 +2,10 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
@@ -98,7 +99,7 @@ impl Node {
         let missing_messages = left_out.iter().map(|topic| topic.messages).sum();
         let read_state =
             Arc::new(Mutex::new(BackupReadState { export: Some(Arc::new(export)), last_read_at: Instant::now() }));
-        lock(&self.inner.backups.0).push(Arc::downgrade(&read_state));
+        self.inner.backups.0.lock().push(Arc::downgrade(&read_state));
         Ok(Backup { read_state, offset: 0, bytes, missing_messages, is_recent })
     }
 
@@ -146,7 +147,7 @@ impl Node {
 impl Backup {
     /// Reads the next chunk of the backup. An empty chunk marks the end.
     pub(crate) async fn next_chunk(&mut self) -> Result<Vec<u8>, SnapshotError> {
-        let export = lock(&self.read_state).export.clone();
+        let export = self.read_state.lock().export.clone();
         let export =
             export.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "the backup was not read in time"))?;
 
@@ -155,7 +156,7 @@ impl Backup {
         let chunk = read.await.expect("reading never panics")?;
 
         self.offset += chunk.len() as u64;
-        lock(&self.read_state).last_read_at = Instant::now();
+        self.read_state.lock().last_read_at = Instant::now();
         Ok(chunk)
     }
 }
@@ -191,21 +192,17 @@ impl Backups {
 
     /// The open backups, each with the time since its reader took a chunk.
     fn open_backups_with_idle_time(&self) -> Vec<(Arc<Mutex<BackupReadState>>, Duration)> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|read_state| read_state.strong_count() > 0);
-        let open = all.iter().filter_map(Weak::upgrade).filter(|read_state| lock(read_state).export.is_some());
-        open.map(|read_state| (Arc::clone(&read_state), lock(&read_state).last_read_at.elapsed())).collect()
+        let open = all.iter().filter_map(Weak::upgrade).filter(|read_state| read_state.lock().export.is_some());
+        open.map(|read_state| (Arc::clone(&read_state), read_state.lock().last_read_at.elapsed())).collect()
     }
 }
 
 /// Drops a backup's export on a blocking thread, because that may delete files and free millions of rows.
 fn release_export(read_state: &Mutex<BackupReadState>) {
-    let export = lock(read_state).export.take();
+    let export = read_state.lock().export.take();
     if let Ok(runtime) = Handle::try_current() {
         runtime.spawn_blocking(move || drop(export));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nothing panics under these locks")
 }

@@ -10,6 +10,11 @@
 //!
 //! [`crate::control::grace`] decides when the grace period runs, and what happens to the members of a lost node.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "poisoning: after a panic, the node would replicate members that never leave"
+)]
+
 pub(super) mod expiry;
 pub(super) mod profile;
 pub(super) mod reconcile;

@@ -6,7 +6,8 @@
 //! without.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::broker::{Chunk, ChunkBuffer, Encoding};
 use crate::domain::Position;
@@ -55,7 +56,7 @@ impl FrameCache {
     /// Concatenates the cached frames of `positions`, stopping at the first cache miss. Returns the bytes and the
     /// number of frames, or `None` if the first frame isn't cached.
     pub(super) fn page(&self, format: Encoding, positions: impl Iterator<Item = Position>) -> Option<(Chunk, usize)> {
-        let ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring(format).lock();
         let frames: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
         let mut page = ChunkBuffer::with_capacity(frames.iter().map(|frame| frame.len()).sum());
         for frame in &frames {
@@ -67,7 +68,7 @@ impl FrameCache {
     /// Inserts contiguous frames, given the message position and the end offset of each. Returns them as a page.
     pub(super) fn insert(&self, format: Encoding, frames: &[u8], frame_ends: &[(Position, usize)]) -> Chunk {
         let page = Chunk::from(frames);
-        let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ring = self.ring(format).lock();
         if let [(position, _)] = frame_ends
             && frames.len() > RING_FRAME_BYTES_MAX
         {

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -170,7 +171,7 @@ impl StreamRegistry {
             may_skip_retained_messages: AtomicBool::default(),
         });
 
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries.last_stream_id += 1;
         let id = entries.last_stream_id;
         entries.records.insert(id, Arc::clone(&record));
@@ -180,7 +181,7 @@ impl StreamRegistry {
     }
 
     pub(in crate::node) fn open_count(&self) -> usize {
-        self.lock().records.len()
+        self.entries.lock().records.len()
     }
 
     pub(super) fn record_resumed_stream(&self, with_gap: bool) {
@@ -205,7 +206,7 @@ impl StreamRegistry {
     /// The next page of one user's open streams, with ids above `after`.
     pub(in crate::node) fn of_user(&self, user: &UserId, after: u64) -> Vec<(u64, Arc<TrackedStream>)> {
         let hash = lookup_hash(user);
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let keys = entries.by_user.range((Bound::Excluded((hash, after)), Bound::Included((hash, u64::MAX))));
         let records = keys.filter_map(|(_, id)| Some((*id, Arc::clone(entries.records.get(id)?))));
         records.filter(|(_, record)| record.metadata.user.as_ref() == Some(user)).take(LOOKUPS_PER_LOCK_MAX).collect()
@@ -213,13 +214,9 @@ impl StreamRegistry {
 
     /// The next streams with a number above `id`.
     pub(super) fn page_after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -343,7 +340,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut entries = self.registry.lock();
+        let mut entries = self.registry.entries.lock();
         entries.records.remove(&self.id);
         if let Some(key) = self.record.user_index_key(self.id) {
             entries.by_user.remove(&key);

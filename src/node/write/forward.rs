@@ -9,8 +9,9 @@
 //! which it was sent, and only on the sender's newest connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 use tokio_util::task::TaskTracker;
 
@@ -62,7 +63,7 @@ struct InFlightCalls(Arc<Mutex<BTreeMap<NodeId, TaskTracker>>>);
 
 impl InFlightCalls {
     fn tracker_for(&self, node: NodeId) -> TaskTracker {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default().clone()
+        self.0.lock().entry(node).or_default().clone()
     }
 }
 

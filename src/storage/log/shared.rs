@@ -1,5 +1,10 @@
 //! The state shared by the write-ahead log's callers and its writer thread.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "poisoning: after a panic, the log could serve or acknowledge entries that it never writes"
+)]
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;

@@ -3,8 +3,8 @@
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
-use std::sync::{MutexGuard, PoisonError};
 
+use parking_lot::MutexGuard;
 use tracing::debug;
 
 use super::database::{BATCH_RESERVATION_BYTES_MIN, Database, FlushMode, SledChanges, release_reserved_space};
@@ -215,7 +215,7 @@ impl Store {
 
     /// Takes the writer lock, which waits for other commits. Fails if the store no longer accepts commits.
     pub(super) fn lock_writer(&self) -> Result<MutexGuard<'_, Writer>, StoreError> {
-        let writer = self.inner.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let writer = self.inner.writer.lock();
         match writer.state {
             WriteState::Open => Ok(writer),
             WriteState::Failed => {

@@ -14,8 +14,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::StoreError;
 use super::segment::SEGMENT_BYTES_MAX;
@@ -175,7 +176,7 @@ impl Directory {
 
     /// Locks the map of the segments that have left the manifest but are still being read, keyed by segment number.
     pub(super) fn retired_segments(&self) -> MutexGuard<'_, BTreeMap<u64, RetiredSegment>> {
-        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
+        self.retired.lock()
     }
 
     /// The number for a new segment.

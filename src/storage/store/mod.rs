@@ -57,9 +57,9 @@ mod trim;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 
 use self::commit::{WriteState, Writer, to_half_open_range};
 use self::contents::Contents;
@@ -116,8 +116,8 @@ pub struct Store {
     inner: Arc<Inner>,
 }
 
-/// The state that all handles share. The locks ignore poisoning, because the data that they protect is replaced in one
-/// step, so a panic leaves it consistent.
+/// The state that all handles share. The data that the locks protect is replaced in one step, so a panic leaves it
+/// consistent.
 struct Inner {
     /// The rows as of the last commit. Only the holder of the `writer` lock changes them.
     contents: RwLock<Contents>,

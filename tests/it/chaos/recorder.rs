@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::coverage::CoveragePoint;
 use super::violation::Violation;
@@ -22,11 +24,11 @@ pub(super) struct Recording {
 impl Recorder {
     pub(super) fn report(&self, violation: Violation) {
         self.log(format_args!("{violation:?}"));
-        self.lock().violations.push(violation);
+        self.0.lock().violations.push(violation);
     }
 
     pub(super) fn cover(&self, point: CoveragePoint) {
-        *self.lock().coverage.entry(point).or_default() += 1;
+        *self.0.lock().coverage.entry(point).or_default() += 1;
     }
 
     pub(super) fn cover_if(&self, has_occurred: bool, point: CoveragePoint) {
@@ -36,18 +38,14 @@ impl Recorder {
     }
 
     pub(super) fn count_acknowledged(&self, messages: usize) {
-        self.lock().acknowledged += messages;
+        self.0.lock().acknowledged += messages;
     }
 
     pub(super) fn log(&self, text: impl Display) {
-        self.lock().timeline += &format!("{:.3} {text}\n", jiff::Timestamp::now());
+        self.0.lock().timeline += &format!("{:.3} {text}\n", jiff::Timestamp::now());
     }
 
     pub(super) fn recording(&self) -> Recording {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Recording> {
-        self.0.lock().expect("no panic")
+        self.0.lock().clone()
     }
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -75,12 +75,12 @@ struct Totals {
 pub(super) fn run_all(plan: &Plan, program: &Path) -> Report {
     let totals = Mutex::new(Totals::default());
     let begun = Instant::now();
-    let next = || totals.lock().expect("no panic").next(plan, begun.elapsed());
+    let next = || totals.lock().next(plan, begun.elapsed());
     let work = || {
         while let Some((number, scenario)) = next() {
             let runtime = Builder::new_current_thread().enable_all().build();
             let (recording, failure) = runtime.expect("a runtime").block_on(run_one(scenario, program));
-            totals.lock().expect("no panic").add(number, recording, failure);
+            totals.lock().add(number, recording, failure);
         }
     };
 
@@ -91,7 +91,7 @@ pub(super) fn run_all(plan: &Plan, program: &Path) -> Report {
         }
     });
 
-    let mut totals = totals.into_inner().expect("no panic");
+    let mut totals = totals.into_inner();
     let mut missing = plan.required_coverage();
     missing.retain(|point| !totals.coverage.contains_key(point));
     if !missing.is_empty() {

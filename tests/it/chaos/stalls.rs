@@ -2,10 +2,11 @@
 //! it, and no node may report "Healthy".
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -69,25 +70,25 @@ impl ProgressTracker {
     /// Records whether an activity has pending work.
     pub(super) fn set_pending(&self, activity: Activity, is_pending: bool) {
         if is_pending {
-            self.lock().entry(activity).or_default();
+            self.0.lock().entry(activity).or_default();
         } else {
-            self.lock().remove(&activity);
+            self.0.lock().remove(&activity);
         }
     }
 
     pub(super) fn record_progress(&self, activity: Activity) {
-        self.lock().entry(activity).and_modify(|stall| *stall = Stall::default());
+        self.0.lock().entry(activity).and_modify(|stall| *stall = Stall::default());
     }
 
     /// Whether the activity has stalled for so long that the check for a matching finding has run.
     pub(super) fn is_stalled(&self, activity: Activity) -> bool {
-        self.lock().get(&activity).is_some_and(|stall| stall.all > STALL_SAMPLES)
+        self.0.lock().get(&activity).is_some_and(|stall| stall.all > STALL_SAMPLES)
     }
 
     /// Returns the activities whose stall has just reached the limit, each with whether a finding explains it.
     fn evaluate(&self, sample: &Sample) -> Vec<(Activity, bool)> {
         let mut results = Vec::new();
-        for (activity, stall) in self.lock().iter_mut() {
+        for (activity, stall) in self.0.lock().iter_mut() {
             let is_named = sample.iter().flatten().any(|finding| activity.is_named_by(finding));
             let is_any_node_healthy = sample.iter().any(BTreeSet::is_empty);
             let is_explained = sample.is_empty() || (is_named && !is_any_node_healthy);
@@ -101,10 +102,6 @@ impl ProgressTracker {
             }
         }
         results
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Activity, Stall>> {
-        self.0.lock().expect("no panic")
     }
 }
 

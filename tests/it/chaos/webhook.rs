@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::churn::{DELETED_PATTERN, Deletions};
@@ -101,7 +102,7 @@ impl Webhook {
 
         let receiver = Receiver::listen(host).await;
         let shared = Arc::clone(&responder);
-        receiver.respond_with(move |request| shared.lock().expect("no panic").respond(request));
+        receiver.respond_with(move |request| shared.lock().respond(request));
         if mode == ReceiverMode::Slow {
             receiver.set_latency(SLOW_RESPONSE);
         }
@@ -117,14 +118,14 @@ impl Webhook {
     }
 
     pub(super) fn set_down(&self, is_down: bool) {
-        self.responder().is_down = is_down;
+        self.responder.lock().is_down = is_down;
     }
 
     /// Waits for the message at position `end`. Returns the acknowledged messages of `topics`, deduplicated, as a
     /// subscriber's record.
     pub(super) async fn catch_up(&self, topics: &Topics, end: u64) -> Subscriber {
         // The receiver accepts everything from now on.
-        self.responder().mode = ReceiverMode::Fast;
+        self.responder.lock().mode = ReceiverMode::Fast;
         let has_end = |request: &Arc<WebhookRequest>| {
             let last = request.body["messages"].as_array().and_then(|messages| messages.last()?["id"].as_str());
             request.is_acknowledged && last.is_some_and(|id| position(id) >= end)
@@ -200,10 +201,6 @@ impl Webhook {
             Delivery { connection, at, body: Body::of(request), is_acknowledged }
         };
         self.receiver.requests().iter().map(parse).collect()
-    }
-
-    fn responder(&self) -> MutexGuard<'_, Responder> {
-        self.responder.lock().expect("no panic")
     }
 }
 

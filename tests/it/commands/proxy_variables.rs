@@ -2,7 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::support::cluster::Cluster;
 use crate::support::program::{repl, run_command};
@@ -31,7 +33,7 @@ impl Proxy {
                 let mut head = [0; 4096];
                 let length = socket.read(&mut head).unwrap_or_default();
                 let head = String::from_utf8_lossy(&head[..length]);
-                requests.lock().expect("no panic").extend(head.lines().next().map(|line| target + line));
+                requests.lock().extend(head.lines().next().map(|line| target + line));
                 let _ = socket.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
             }
         });
@@ -43,7 +45,7 @@ impl Proxy {
         let mut command = repl(&["topic", "list", "--server", server]);
         command.env("REPL_TOKEN", "secret").envs(variables.iter().map(|name| (name, &self.url)));
         let status = run_command(command).await.status;
-        (status.code(), std::mem::take(&mut self.requests.lock().expect("no panic")))
+        (status.code(), std::mem::take(&mut self.requests.lock()))
     }
 }
 

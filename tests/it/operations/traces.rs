@@ -1,12 +1,13 @@
 //! Traces of requests, as exported to a collector and as named in the log.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::post;
+use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -84,13 +85,13 @@ impl Collector {
         let response = response.wait_for(Option::is_some).await.expect("the sender exists").clone();
         let response = response.expect("checked above");
         if response.0.is_success() {
-            collector.spans.lock().expect("no panic").extend(spans(&body));
+            collector.spans.lock().extend(spans(&body));
         }
         response
     }
 
     fn spans(&self) -> Vec<Span> {
-        self.spans.lock().expect("no panic").clone()
+        self.spans.lock().clone()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proptest::prelude::*;
 use reqwest::Method;
@@ -77,10 +77,10 @@ fn published_text_can_not_inject_sse_events_or_fields() {
             assert!(matches!(created.status, 200 | 201 | 400), "{created:?}");
             let path = format!("/topics/{}", utf8_percent_encode(&topic, NON_ALPHANUMERIC));
             let response = client.post(node, &path, &message).await;
-            let after = last_id.lock().expect("no panic").clone();
+            let after = last_id.lock().clone();
             let (full, values) =
                 (events(&client, node, "message", &after).await, events(&client, node, "value", &after).await);
-            full.last().expect("an event").id.clone_into(&mut last_id.lock().expect("no panic"));
+            full.last().expect("an event").id.clone_into(&mut last_id.lock());
             if response.status == 201 {
                 let sent = response.json();
                 assert_eq!((&sent["topic"], &sent["value"]), (&json!(topic), &message["value"]));

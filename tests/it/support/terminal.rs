@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
@@ -37,7 +38,7 @@ impl Terminal {
         thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(count @ 1..) = output.read(&mut bytes) {
-                *shared_seen.lock().expect("no panic") += &String::from_utf8_lossy(&bytes[..count]);
+                *shared_seen.lock() += &String::from_utf8_lossy(&bytes[..count]);
             }
         });
 
@@ -46,7 +47,7 @@ impl Terminal {
 
     /// Returns all output so far.
     pub(crate) fn seen(&self) -> String {
-        self.seen.lock().expect("no panic").clone()
+        self.seen.lock().clone()
     }
 
     /// Waits until the output contains a text.

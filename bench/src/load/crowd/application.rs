@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -16,13 +16,14 @@ use axum::routing::get;
 use http::header::COOKIE;
 use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 
-use super::{https, lock};
+use super::https;
 use crate::meter::counts::to_f64;
 use crate::wire::SERVER_NAME;
 
@@ -95,16 +96,16 @@ impl Application {
     }
 
     pub(crate) fn set_condition(&self, condition: Condition) {
-        lock(&self.queue).condition = condition;
+        self.queue.lock().condition = condition;
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        lock(&self.queue).usage
+        self.queue.lock().usage
     }
 
     /// How many different sessions the application has checked.
     pub(crate) fn checked_sessions(&self) -> usize {
-        lock(&self.queue).identified.len()
+        self.queue.lock().identified.len()
     }
 }
 
@@ -162,12 +163,12 @@ impl Queue {
 }
 
 async fn identify(State(queue): State<Arc<Mutex<Queue>>>, headers: HeaderMap) -> Result<String, StatusCode> {
-    let done = lock(&queue).push(Instant::now()).ok_or(StatusCode::BAD_GATEWAY)?;
+    let done = queue.lock().push(Instant::now()).ok_or(StatusCode::BAD_GATEWAY)?;
     sleep_until(done).await;
 
     let user = headers.get(COOKIE).and_then(|cookie| cookie.to_str().ok()?.strip_prefix("session="));
     let user = user.ok_or(StatusCode::UNAUTHORIZED)?;
-    lock(&queue).identified.insert(user.to_owned());
+    queue.lock().identified.insert(user.to_owned());
 
     let expiry = Timestamp::now().as_second() + CLAIMS_LIFE_SECONDS;
     Ok(json!({ "sub": user, "exp": expiry, "repl": { "subscribe": ["user:*", "group:*"] } }).to_string())

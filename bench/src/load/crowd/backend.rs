@@ -2,13 +2,14 @@
 //! acknowledges it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use http::Response;
 use http::header::RETRY_AFTER;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
 use super::protocol::publish_batch;
 use super::topics::{Payload, Topics};
-use super::{Protocol, Route, lock};
+use super::{Protocol, Route};
 use crate::meter::counts::to_f64;
 use crate::wire::{Call, Link};
 
@@ -128,16 +129,16 @@ impl Backend {
     }
 
     pub(crate) fn acks(&self) -> Vec<Ack> {
-        lock(&self.acks).clone()
+        self.acks.lock().clone()
     }
 
     /// Whether a message that was due after this time is acknowledged.
     pub(crate) fn has_ack_since(&self, time: Instant) -> bool {
-        lock(&self.acks).iter().rev().take_while(|ack| ack.at >= time).any(|ack| ack.due >= time)
+        self.acks.lock().iter().rev().take_while(|ack| ack.at >= time).any(|ack| ack.due >= time)
     }
 
     pub(crate) fn refusals(&self) -> Vec<Refusal> {
-        lock(&self.refusals).clone()
+        self.refusals.lock().clone()
     }
 
     /// Whether the first node accepts a request. This ignores the backoff, whose random waits would hide when a node recovers.
@@ -168,12 +169,12 @@ impl Backend {
             [payload] => self.protocol.publish(self.topics, payload),
             payloads => publish_batch(self.topics, payloads),
         };
-        self.send(&call, |refusal| lock(&self.refusals).push(refusal)).await;
+        self.send(&call, |refusal| self.refusals.lock().push(refusal)).await;
         for mut published in counts {
             *published += 1;
         }
 
-        lock(&self.acks).push(Ack { due, at: Instant::now() });
+        self.acks.lock().push(Ack { due, at: Instant::now() });
         self.unacknowledged.fetch_sub(1, Ordering::SeqCst);
     }
 
@@ -183,7 +184,7 @@ impl Backend {
         let mut failures = 0;
         loop {
             let sent = Instant::now();
-            let chosen = lock(&self.nodes).choose(sent);
+            let chosen = self.nodes.lock().choose(sent);
             let node = match chosen {
                 Ok(node) => node,
                 Err(available) => {
@@ -196,7 +197,7 @@ impl Backend {
             let (reason, retry) = match timeout(RESPONSE_TIMEOUT, link.fetch(call)).await {
                 // Centrifugo reports errors with the status 200.
                 Ok(Ok(response)) if response.status().is_success() && !response.body().starts_with(br#"{"error""#) => {
-                    lock(&self.nodes).succeeded(node);
+                    self.nodes.lock().succeeded(node);
                     return response.into_body();
                 }
                 Ok(Ok(response)) => {
@@ -209,7 +210,7 @@ impl Backend {
 
             let at = Instant::now();
             refused(Refusal { node, sent, at, reason });
-            lock(&self.nodes).failed(node, retry, at);
+            self.nodes.lock().failed(node, retry, at);
             sleep(backoff(failures)).await;
             failures += 1;
         }

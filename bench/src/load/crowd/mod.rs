@@ -20,10 +20,11 @@ mod user;
 use std::mem;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -181,7 +182,7 @@ impl Crowd {
                 let turn = Arc::clone(&turns).acquire_owned().await?;
                 let user = User::new(Arc::clone(self), number, arrival, turn).run(links);
                 if self.behaviour.leavers.includes(number) {
-                    lock(&self.leavers).spawn_on(user, runtime);
+                    self.leavers.lock().spawn_on(user, runtime);
                 } else {
                     runtime.spawn(user);
                 }
@@ -192,17 +193,17 @@ impl Crowd {
 
     /// Whether some users have yet to leave.
     pub(crate) fn has_leavers(&self) -> bool {
-        !lock(&self.leavers).is_empty()
+        !self.leavers.lock().is_empty()
     }
 
     /// Closes the pages of the users who leave.
     pub(crate) async fn dismiss_leavers(&self) {
-        let mut leavers = mem::take(&mut *lock(&self.leavers));
+        let mut leavers = mem::take(&mut *self.leavers.lock());
         leavers.shutdown().await;
     }
 
     pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
-        lock(&self.tally)
+        self.tally.lock()
     }
 
     /// The streams that are known to be live on this node. Behind a proxy, users don't know their node.
@@ -235,7 +236,7 @@ impl Crowd {
 
     /// Pairs what each user has received with the number of messages that they should have, for each of their topics.
     fn expecting(&self, published: &[u64]) -> impl Iterator<Item = (MutexGuard<'_, Received>, [u64; 2])> {
-        self.received.iter().map(lock).enumerate().map(move |(user, received)| {
+        self.received.iter().map(Mutex::lock).enumerate().map(move |(user, received)| {
             let all = self.topics.of(user).map(|topic| published.get(topic).copied().unwrap_or(0));
             let expected = if received.is_present { all } else { [0; 2] };
             (received, expected)
@@ -269,8 +270,4 @@ impl Route {
     fn links(&self, client: &Client) -> Result<Arc<[Link]>> {
         self.addresses().iter().map(|address| Link::new(client, *address)).collect()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

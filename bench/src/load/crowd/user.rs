@@ -2,11 +2,12 @@
 //! the HTML standard's rules for an `EventSource`.
 
 use std::iter;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Response;
 use http::header::CONTENT_TYPE;
+use parking_lot::MutexGuard;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -14,7 +15,7 @@ use super::events::{Event, Parser};
 use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
 use super::protocol::{Notice, Page, Position};
 use super::topics::Payload;
-use super::{Arrival, Behaviour, Crowd, Received, lock};
+use super::{Arrival, Behaviour, Crowd, Received};
 use crate::load::message::SequenceTag;
 use crate::wire::{Link, ResponseBody};
 
@@ -289,7 +290,7 @@ impl User {
     }
 
     fn received(&self) -> MutexGuard<'_, Received> {
-        lock(self.crowd.received.get(self.page.user).expect("each user has a checker"))
+        self.crowd.received.get(self.page.user).expect("each user has a checker").lock()
     }
 }
 

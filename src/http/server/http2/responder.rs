@@ -4,14 +4,15 @@
 //! have let the previous chunk pass.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::task::AtomicWaker;
 use h2::{Reason, SendStream};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::Io;
@@ -91,13 +92,13 @@ impl<I: Io> Responder<I> {
 
     /// Tells the client that the response is incomplete.
     pub(super) fn reset(&self, reason: Reason) {
-        self.lock().send_reset(reason);
+        self.stream.lock().send_reset(reason);
     }
 
     fn send(&self, bytes: Bytes, is_last: bool) -> Result<(), CloseReason> {
         self.unsent.bytes.fetch_add(bytes.len(), Ordering::AcqRel);
         let data = Data { bytes, unsent: Arc::clone(&self.unsent) };
-        self.connection.write(|| self.lock().send_data(data, is_last)).map_err(|_| CloseReason::Client)
+        self.connection.write(|| self.stream.lock().send_data(data, is_last)).map_err(|_| CloseReason::Client)
     }
 
     /// Waits until `h2` has taken the whole chunk. If that stalls for too long, only this response is reset, and not the
@@ -125,10 +126,6 @@ impl<I: Io> Responder<I> {
     fn unsent_bytes(&self) -> usize {
         self.unsent.bytes.load(Ordering::Acquire)
     }
-
-    fn lock(&self) -> MutexGuard<'_, SendStream<Data>> {
-        self.stream.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<I: Io> Transport for Responder<I> {
@@ -137,7 +134,7 @@ impl<I: Io> Transport for Responder<I> {
     }
 
     fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        self.lock().poll_reset(cx).map(|_| self.connection.close_reason())
+        self.stream.lock().poll_reset(cx).map(|_| self.connection.close_reason())
     }
 
     fn end(&self) -> impl Future<Output = Result<(), CloseReason>> + Send {

@@ -2,7 +2,7 @@
 //! Leaving the write to that task costs a delivery 10 % more CPU.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use axum::http::Request;
@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use futures_util::task::AtomicWaker;
 use h2::server::{Connection, SendResponse};
 use h2::{Reason, RecvStream};
+use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
@@ -34,7 +35,7 @@ tokio::task_local! {
 pub(super) struct SharedConnection<I> {
     /// This is `None` once the connection is closed.
     connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
-    keep_alive: parking_lot::Mutex<KeepAlive>,
+    keep_alive: Mutex<KeepAlive>,
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
@@ -74,7 +75,7 @@ impl<I: Io> SharedConnection<I> {
     /// ended.
     pub(super) fn poll_accept(&self, cx: &Context<'_>) -> Poll<Option<(Request<RecvStream>, SendResponse<Data>)>> {
         self.connection_waker.0.register(cx.waker());
-        let mut connection = self.lock();
+        let mut connection = self.connection.lock();
         let Some(connection) = connection.as_mut() else { return Poll::Ready(None) };
         let accepted = ready!(connection.poll_accept(&mut Context::from_waker(&self.task)));
         Poll::Ready(accepted.and_then(|accepted| accepted.inspect_err(log_failure).ok()))
@@ -86,7 +87,7 @@ impl<I: Io> SharedConnection<I> {
         if self.has_many_responses() {
             return queue_frames();
         }
-        let Ok(mut slot) = self.connection.try_lock() else {
+        let Some(mut slot) = self.connection.try_lock() else {
             return queue_frames();
         };
         let Some(connection) = slot.as_mut() else { return queue_frames() };
@@ -130,20 +131,16 @@ impl<I: Io> SharedConnection<I> {
 
     /// Refuses new requests, and ends the connection after those in flight.
     pub(super) fn shut_down(&self) {
-        if let Some(connection) = self.lock().as_mut() {
+        if let Some(connection) = self.connection.lock().as_mut() {
             connection.graceful_shutdown();
         }
     }
 
     /// Fails the requests in flight, and sends GOAWAY unless `h2` has done so. It doesn't wait for a socket that is full.
     pub(super) fn close(&self) {
-        let Some(mut connection) = self.lock().take() else { return };
+        let Some(mut connection) = self.connection.lock().take() else { return };
         connection.abrupt_shutdown(Reason::NO_ERROR);
         // An exhausted tokio coop budget would look like a full socket.
         let _ = unconstrained(poll_fn(|cx| connection.poll_closed(cx))).now_or_never();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Connection<SharedSocket<I>, Data>>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -21,6 +21,11 @@
 //! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are
 //! new. So `--bootstrap-expect` should be the total number of initial nodes.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "poisoning: after a panic, the promise in memory could differ from the one on disk"
+)]
+
 mod discovery;
 
 use std::collections::{BTreeMap, BTreeSet};

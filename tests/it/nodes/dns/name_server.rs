@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{env, thread};
 
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::{RData, Record, RecordType};
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::sleep;
 
@@ -56,11 +57,11 @@ impl NameServer {
     }
 
     pub(super) fn set_behaviour(&self, behaviour: Behaviour) {
-        *self.behaviour.lock().unwrap() = behaviour;
+        *self.behaviour.lock() = behaviour;
     }
 
     pub(super) fn set_address(&self, name: &str, address: &str) {
-        self.records.lock().unwrap().insert(format!("{name}."), address.parse().expect("an IPv4 address"));
+        self.records.lock().insert(format!("{name}."), address.parse().expect("an IPv4 address"));
     }
 
     async fn serve(self: Arc<Self>, socket: Arc<UdpSocket>) {
@@ -70,7 +71,7 @@ impl NameServer {
             let mut response = Message::from_vec(&buffer[..length]).expect("a query").into_response();
             response.metadata.recursion_available = true;
 
-            let behaviour = *self.behaviour.lock().unwrap();
+            let behaviour = *self.behaviour.lock();
             match behaviour {
                 Behaviour::Healthy | Behaviour::Slow(_) => self.add_answer(&mut response),
                 Behaviour::Failing => response.metadata.response_code = ResponseCode::ServFail,
@@ -89,7 +90,7 @@ impl NameServer {
 
     fn add_answer(&self, response: &mut Message) {
         let query = response.queries[0].clone();
-        match self.records.lock().unwrap().get(&query.name().to_ascii()) {
+        match self.records.lock().get(&query.name().to_ascii()) {
             Some(&address) if query.query_type() == RecordType::A => {
                 response.add_answer(Record::from_rdata(query.name().clone(), 0, RData::A(address.into())));
             }

@@ -114,3 +114,4 @@ mod storage;
 mod telemetry;
 mod tls;
 mod trace;
+mod unwind_safety;

@@ -5,11 +5,12 @@ mod polls;
 mod refresh;
 mod sessions;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::AppendHeaders;
+use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::json;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
@@ -54,13 +55,13 @@ impl Site {
         let application = Arc::<Mutex<Application>>::default();
         let shared = Arc::clone(&application);
         let router = Router::new().fallback(async move |headers: HeaderMap| {
-            let (status, body) = shared.lock().unwrap().respond(headers);
+            let (status, body) = shared.lock().respond(headers);
             if status == 408 {
                 std::future::pending::<()>().await;
             }
-            let gate = Arc::clone(&shared.lock().unwrap().gate);
+            let gate = Arc::clone(&shared.lock().gate);
             drop(gate.read().await);
-            let headers = AppendHeaders(shared.lock().unwrap().headers.clone());
+            let headers = AppendHeaders(shared.lock().headers.clone());
             (StatusCode::from_u16(status).unwrap(), [("location", "/login")], headers, body)
         });
         let url = format!("http://{}/auth", serve("127.0.0.1", router).await);
@@ -94,15 +95,15 @@ impl Site {
 
     /// Delays all responses until the result is dropped.
     async fn hold_responses(&self) -> OwnedRwLockWriteGuard<()> {
-        let gate = Arc::clone(&self.application.lock().unwrap().gate);
+        let gate = Arc::clone(&self.application.lock().gate);
         gate.write_owned().await
     }
 
     fn calls(&self) -> usize {
-        self.application.lock().unwrap().requests.len()
+        self.application.lock().requests.len()
     }
 
     fn force_response(&self, response: Option<(u16, &str)>) {
-        self.application.lock().unwrap().forced = response.map(|(status, body)| (status, body.to_owned()));
+        self.application.lock().forced = response.map(|(status, body)| (status, body.to_owned()));
     }
 }

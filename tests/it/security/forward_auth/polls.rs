@@ -10,7 +10,7 @@ const CONTINUED: &str = "wait=0s&poll=1000000000000.0.0";
 impl Site {
     async fn without_caching() -> Self {
         let site = Self::start().await;
-        site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
+        site.application.lock().headers = vec![("cache-control", "no-store")];
         site
     }
 

@@ -39,7 +39,7 @@ impl Site {
 #[tokio::test]
 async fn a_request_for_a_newly_granted_topic_refreshes_the_cached_auth_response() {
     let site = Site::start().await;
-    site.application.lock().unwrap().headers = vec![("set-cookie", "session=new")];
+    site.application.lock().headers = vec![("set-cookie", "session=new")];
     let lines = format!("{}\n", json!({ "topic": "doc", "value": "x".repeat(50_000) })).repeat(4);
     let requests = [
         (Method::POST, "/topics", r#"{"name":"doc"}"#, 201),
@@ -123,7 +123,7 @@ async fn a_slow_auth_response_does_not_undo_a_later_sign_out() {
     let held = site.hold_responses().await;
     let sign_out = async {
         site.wait_for_calls(2).await;
-        site.application.lock().unwrap().gate = Arc::default();
+        site.application.lock().gate = Arc::default();
         site.force_response(Some((401, "")));
         assert_eq!(site.open("doc").await, 401);
         drop(held);

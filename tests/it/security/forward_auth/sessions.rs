@@ -22,7 +22,7 @@ async fn the_auth_endpoint_is_called_once_per_session_and_its_claims_apply() {
 
     let headers = [("cookie", "a=b"), ("cookie", "session=nobody"), ("x-forwarded-user", "root")];
     site.send(Method::GET, "/topics", &headers).await.expect(200);
-    let forwarded = site.application.lock().unwrap().requests.pop().expect("a request");
+    let forwarded = site.application.lock().requests.pop().expect("a request");
     assert!(
         forwarded["cookie"] == "a=b; session=nobody" && !forwarded.contains_key("x-forwarded-user"),
         "{forwarded:?}"
@@ -165,7 +165,7 @@ async fn a_request_that_anonymous_rights_cover_is_served_whatever_its_cookies() 
 #[tokio::test]
 async fn cookies_that_the_application_sets_reach_only_the_request_that_caused_the_auth_call() {
     let site = Site::start().await;
-    site.application.lock().unwrap().headers = vec![("set-cookie", "session=new"), ("set-cookie", "remember=new")];
+    site.application.lock().headers = vec![("set-cookie", "session=new"), ("set-cookie", "remember=new")];
     let cookies = async |cookie: &str| {
         let request = site.cluster.client.request(Method::GET, &format!("{}/sse?topic=user:ada", site.cluster.url(0)));
         let response = request.header("cookie", cookie).send().await.expect("a response");
@@ -180,7 +180,7 @@ async fn cookies_that_the_application_sets_reach_only_the_request_that_caused_th
 #[tokio::test]
 async fn an_auth_response_with_cache_control_no_store_is_not_cached() {
     let site = Site::start().await;
-    site.application.lock().unwrap().headers = vec![("cache-control", "no-store")];
+    site.application.lock().headers = vec![("cache-control", "no-store")];
     assert_eq!(site.publish("session=ada").await, 201);
     site.force_response(Some((401, "")));
     assert_eq!(site.publish("session=ada").await, 401);
@@ -197,7 +197,7 @@ async fn auth_calls_carry_the_host_from_a_trusted_proxy_and_responses_are_not_sh
         for (host, expected) in ["a.example", "b.example"].into_iter().zip(expected) {
             let headers = [("x-api-key", "ada"), ("x-forwarded-host", host), ("x-forwarded-proto", "https")];
             site.send(Method::POST, "/topics/user:ada", &headers).await.expect(201);
-            let told = site.application.lock().unwrap().requests.last().cloned().expect("a request");
+            let told = site.application.lock().requests.last().cloned().expect("a request");
             let told = |name| told.get(name).map(|value| value.to_str().expect("text").to_owned());
             assert_eq!(told("x-forwarded-host").as_deref(), expected);
             assert_eq!(told("x-forwarded-proto").as_deref(), expected.map(|_| "https"));
@@ -220,7 +220,7 @@ async fn subdomains_of_a_site_may_use_a_session_and_look_alikes_may_not() {
 async fn a_late_auth_response_serves_the_retried_request_and_is_cached_only_if_its_headers_allow_it() {
     let late_response = async |cache_control, afterwards| {
         let site = Site::start().await;
-        site.application.lock().unwrap().headers = vec![("cache-control", cache_control)];
+        site.application.lock().headers = vec![("cache-control", cache_control)];
         let held = site.hold_responses().await;
         assert_eq!(site.publish("session=ada").await, 503);
         // The second call never ends, so only the first can serve the retry.

@@ -4,10 +4,11 @@
 //! request back. Until a test asks for one of these, it forwards all bytes at once.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -93,7 +94,7 @@ impl Proxy {
 
     /// Sets the delay in each direction, also for connections that are already open.
     pub(crate) fn set_latency(&self, latency: Duration) {
-        *self.state.latency.lock().unwrap() = latency;
+        *self.state.latency.lock() = latency;
     }
 
     /// Closes all connections. New ones hang until [`Self::restore`] is called.
@@ -109,7 +110,7 @@ impl Proxy {
     /// has healed. This takes effect before the future is polled.
     pub(crate) fn hold(&self, text: &str) -> impl Future<Output = HeldRequest> + use<> {
         let (held, request) = oneshot::channel();
-        *self.state.trap.lock().unwrap() = Some(Trap { text: text.to_owned(), held });
+        *self.state.trap.lock() = Some(Trap { text: text.to_owned(), held });
         async { with_timeout("the request is sent", request).await.expect("the proxy runs") }
     }
 
@@ -200,13 +201,13 @@ async fn read_chunks(
         if direction == Direction::Requests {
             state.request_bytes.fetch_add(length, Ordering::Relaxed);
             let matches = |trap: &mut Trap| memchr::memmem::find(&bytes, trap.text.as_bytes()).is_some();
-            let trap = state.trap.lock().unwrap().take_if(matches);
+            let trap = state.trap.lock().take_if(matches);
             if let Some(trap) = trap {
                 return Err((trap, bytes));
             }
         }
 
-        let latency = *state.latency.lock().unwrap();
+        let latency = *state.latency.lock();
         let due = if latency.is_zero() { None } else { Some(Instant::now() + latency) };
         let (written, until_written) = oneshot::channel();
         if in_transit.send(Chunk { bytes, due, written }).is_err() {

@@ -1,7 +1,8 @@
 //! A publisher that keeps publishing through faults: it sends each message to random nodes until one acknowledges it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -30,7 +31,7 @@ impl Publisher {
 
     /// Publishes through these nodes from now on.
     pub(crate) fn set_nodes(&self, nodes: Vec<String>) {
-        *self.nodes.lock().expect("no panic") = nodes;
+        *self.nodes.lock() = nodes;
     }
 
     /// Waits until `more` further messages are acknowledged.
@@ -68,7 +69,7 @@ async fn run(
         let mut attempts = interval(POLL_INTERVAL);
         let message = loop {
             attempts.tick().await;
-            let node = fastrand::choice(&*nodes.lock().expect("no panic")).cloned().expect("a node");
+            let node = fastrand::choice(&*nodes.lock()).cloned().expect("a node");
             let request = client.publish_request(&node, &topic, &value).header("Idempotency-Key", &key);
             match client.try_send(request).await {
                 Ok(response) if matches!(response.status, 200 | 201) => {

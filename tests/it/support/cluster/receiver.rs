@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
+use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::Sha256;
 use tempfile::TempDir;
@@ -79,11 +80,11 @@ impl Receiver {
         let shared_gate = Arc::clone(&gate);
 
         let router = Router::new().fallback(async move |ConnectInfo(connection), headers: HeaderMap, body: String| {
-            shared.lock().unwrap().arrivals += 1;
+            shared.lock().arrivals += 1;
             drop(shared_gate.lock().await);
 
-            let status = shared.lock().unwrap().record(WebhookRequest::new(connection, headers, &body));
-            let latency = shared.lock().unwrap().latency;
+            let status = shared.lock().record(WebhookRequest::new(connection, headers, &body));
+            let latency = shared.lock().latency;
             if let Some(latency) = latency {
                 sleep(latency).await;
             }
@@ -107,7 +108,7 @@ impl Receiver {
 
     /// From now on, `respond` chooses the status of each request.
     pub(crate) fn respond_with(&self, respond: impl FnMut(&WebhookRequest) -> u16 + Send + 'static) {
-        self.state.lock().unwrap().respond = Some(Box::new(respond));
+        self.state.lock().respond = Some(Box::new(respond));
     }
 
     /// Like [`Self::respond_with`], for a status that depends only on the body.
@@ -117,7 +118,7 @@ impl Receiver {
 
     /// Delays each response, after its request has been recorded.
     pub(crate) fn set_latency(&self, latency: Duration) {
-        self.state.lock().unwrap().latency = Some(latency);
+        self.state.lock().latency = Some(latency);
     }
 
     /// Holds back all responses until the result is dropped.
@@ -127,12 +128,12 @@ impl Receiver {
 
     /// The number of requests so far, including those that [`Self::pause`] holds back.
     pub(crate) fn arrivals(&self) -> usize {
-        self.state.lock().unwrap().arrivals
+        self.state.lock().arrivals
     }
 
     /// The requests that have been given a status, oldest first.
     pub(crate) fn requests(&self) -> Vec<Arc<WebhookRequest>> {
-        self.state.lock().unwrap().requests.clone()
+        self.state.lock().requests.clone()
     }
 
     pub(crate) async fn wait_for_refused(&self, count: usize) -> Vec<Arc<WebhookRequest>> {

@@ -2,8 +2,9 @@
 //! reconnect to another node, and it records everything it sees.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use reqwest::Method;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -90,11 +91,11 @@ impl Subscriber {
     }
 
     pub(crate) fn seen(&self) -> Vec<Observation> {
-        self.seen.lock().expect("no panic").clone()
+        self.seen.lock().clone()
     }
 
     pub(crate) fn events(&self) -> Vec<Event> {
-        self.seen.lock().expect("no panic").iter().filter_map(Observation::as_event).cloned().collect()
+        self.seen.lock().iter().filter_map(Observation::as_event).cloned().collect()
     }
 
     /// The ids of all messages so far.
@@ -108,7 +109,7 @@ impl Subscriber {
         let found = async {
             loop {
                 count.borrow_and_update();
-                if let Some(found) = find(&self.seen.lock().expect("no panic")) {
+                if let Some(found) = find(&self.seen.lock()) {
                     return found;
                 }
                 count.changed().await.expect("the task is running");
@@ -264,7 +265,7 @@ impl Reader {
     }
 
     fn record(&self, what: impl IntoIterator<Item = Observation>) {
-        let mut seen = self.seen.lock().expect("no panic");
+        let mut seen = self.seen.lock();
         seen.extend(what);
         self.counter.send_replace(seen.len());
     }
