@@ -16,6 +16,7 @@ use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
 use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers, longest_recent_stall};
 use crate::domain::NodeId;
+use crate::task::Latch;
 
 impl Node {
     /// Starts all background tasks of the node, each with the handles that it needs.
@@ -93,8 +94,7 @@ impl Node {
     }
 
     pub(super) fn has_started_serving(&self) -> bool {
-        // `serving` is a cancellation token that is used as a flag: "cancelled" means that serving has begun.
-        self.inner.serving.is_cancelled()
+        self.inner.serving.is_set()
     }
 
     /// Why the cluster no longer accepts this node, if so: it was removed, or its id is in use twice.
@@ -121,7 +121,7 @@ impl Node {
     /// Waits until the node serves streams. `false` if it is stopped first.
     pub async fn wait_until_serving(&self) -> bool {
         tokio::select! {
-            () = self.inner.serving.cancelled() => true,
+            () = self.inner.serving.wait() => true,
             () = self.inner.tasks.stop.cancelled() => false,
         }
     }
@@ -132,17 +132,12 @@ impl Node {
         initial_format::upgrade_new_cluster(&self).await;
         self.inner.declared_policy_writer.wait_for_rollout().await;
         info!(node = self.inner.consensus.node().get(), "serving");
-        self.inner.serving.cancel();
+        self.inner.serving.set();
     }
 }
 
 /// Logs changes of leadership, and stops the node if Raft has stopped, usually after an I/O error.
-async fn watch_leadership(
-    consensus: Consensus,
-    history: Arc<HealthHistory>,
-    serving: CancellationToken,
-    stop: CancellationToken,
-) {
+async fn watch_leadership(consensus: Consensus, history: Arc<HealthHistory>, serving: Latch, stop: CancellationToken) {
     let mut known = Leadership::default();
     // The last leader, and its term.
     let mut former = None;
@@ -160,7 +155,7 @@ async fn watch_leadership(
         if let Some(leader) = now.leader
             && let Some((from, term)) = former.replace((leader, term))
             && from != leader
-            && serving.is_cancelled()
+            && serving.is_set()
         {
             let reason = leader_change_reason(&consensus, from, term).map(|reason| format!(": node {from} {reason}"));
             history.record_event(format!(

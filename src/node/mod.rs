@@ -65,7 +65,6 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 
 pub use self::cluster::admin_command::AdminCommandError;
 use self::cluster::balancer::Balancer;
@@ -111,7 +110,7 @@ use self::write::Writer;
 pub(crate) use self::write::batches::{BatchError, OutboxPublishError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;
-use crate::task::Supervisor;
+use crate::task::{Latch, Supervisor};
 use crate::token_buckets::TokenBuckets;
 // `Expelled` is the reason why the cluster rejects a node.
 pub use crate::consensus::{
@@ -178,8 +177,8 @@ struct Inner {
     mercure_index: Mutex<HubIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
-    /// Cancelled when the node begins to serve streams: used as a flag that tasks can await.
-    serving: CancellationToken,
+    /// Set when the node begins to serve streams.
+    serving: Latch,
     join_log: JoinLog,
     drain: Drain,
     balancer: Arc<Balancer>,

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
@@ -39,7 +38,7 @@ use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{Epoch, NodeId, TemporaryCluster, Timestamp};
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space, UnfinishedCommand};
-use crate::task::Supervisor;
+use crate::task::{Latch, Supervisor};
 use crate::token_buckets::TokenBuckets;
 
 /// The node can't start.
@@ -335,7 +334,7 @@ impl Startup {
         let streams = Arc::default();
         let overload = Arc::new(Overload::new(settings.fan_out.metrics().num_workers()));
         let migrations = Arc::new(StreamMigrations::default());
-        let serving = CancellationToken::new();
+        let serving = Latch::default();
         let drain = Drain::new(&tasks.stop);
 
         let sources = ObservedComponents {

@@ -4,12 +4,14 @@
 //! future. Boxing avoids that, and costs little for a task that starts rarely or blocks anyway. The tasks of
 //! connections and requests don't use this module.
 
+mod latch;
 mod supervisor;
 
 use std::any::Any;
 
 use tokio::task::JoinError;
 
+pub(crate) use self::latch::Latch;
 pub(crate) use self::supervisor::Supervisor;
 
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;

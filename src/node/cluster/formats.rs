@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::initial_format::InitialFormatGate;
@@ -26,6 +25,7 @@ use crate::rpc::Channel;
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 use crate::storage::DataDir;
+use crate::task::Latch;
 
 /// Decides which data formats may be written, by the rules of [`crate::control::upgrade`].
 #[derive(Debug)]
@@ -118,8 +118,8 @@ impl Formats {
     }
 
     /// Logs the cluster's data format at startup if it isn't the newest, and then logs each upgrade. Never completes.
-    pub(in crate::node) async fn log_changes(self: Arc<Self>, serving: CancellationToken, history: Arc<HealthHistory>) {
-        serving.cancelled().await;
+    pub(in crate::node) async fn log_changes(self: Arc<Self>, serving: Latch, history: Arc<HealthHistory>) {
+        serving.wait().await;
         let mut logged = self.current();
         let held =
             self.next_upgrade_not_before().map(|until| format!("; no newer one begins by itself before {until}"));

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::cpu::{CpuMeter, cores};
 use super::drain::Drain;
@@ -27,7 +26,7 @@ use crate::node::stream::StreamRegistry;
 use crate::node::{Connections, ticker};
 use crate::rpc::{CallError, Channel, ConnectError, NotSent, Refusal};
 use crate::state::FormatVersion;
-use crate::task::Supervisor;
+use crate::task::{Latch, Supervisor};
 use crate::text::with_causes;
 
 /// The components of this node from which the [`Observer`] builds its view of the cluster.
@@ -37,7 +36,7 @@ pub(in crate::node) struct ObservedComponents {
     pub(in crate::node) streams: Arc<StreamRegistry>,
     pub(in crate::node) connections: Connections,
     pub(in crate::node) overload: Arc<Overload>,
-    pub(in crate::node) serving: CancellationToken,
+    pub(in crate::node) serving: Latch,
     pub(in crate::node) drain: Drain,
 }
 
@@ -89,7 +88,7 @@ impl Observer {
             raft,
             applied,
             written_bytes: consensus.written_bytes(),
-            has_started_serving: serving.is_cancelled(),
+            has_started_serving: serving.is_set(),
             is_stopping: drain.has_begun(),
             is_loading: consensus.replica().is_loading(),
             is_disk_full: consensus.is_disk_full(),

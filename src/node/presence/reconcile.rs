@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Interval};
-use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::profile::prefer_newest_tokens;
@@ -18,6 +17,7 @@ use super::{LocalPresence, MEMBERS_PER_BATCH_MAX, Membership, MembershipChange};
 use crate::consensus::Consensus;
 use crate::node::write::Writer;
 use crate::node::{NodeSettings, Overload, PresenceExpiry, ticker};
+use crate::task::Latch;
 
 /// How often this node writes its members' joins and leaves to the Raft log.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,8 +44,8 @@ pub(in crate::node) struct PresenceReporter {
 
 impl PresenceReporter {
     /// Replicates this node's joins and leaves periodically, once the node is `serving`. Never completes.
-    pub(in crate::node) async fn run(self, serving: CancellationToken) {
-        serving.cancelled().await;
+    pub(in crate::node) async fn run(self, serving: Latch) {
+        serving.wait().await;
         let replica = self.consensus.replica();
         let presence = &self.presence;
         let mut ticks = ticker(REPORT_INTERVAL);
