@@ -79,6 +79,7 @@ mod health;
 pub mod histogram;
 #[doc(hidden)]
 pub mod http;
+mod log_throttle;
 pub mod logging;
 mod mercure;
 #[doc(hidden)]

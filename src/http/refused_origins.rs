@@ -5,21 +5,26 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::http::header::ACCESS_CONTROL_ALLOW_ORIGIN;
 use axum::response::Response;
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use tracing::warn;
 
 use super::echo::ORIGIN_BYTES_MAX;
 use super::{ErrorCode, Problem};
+use crate::log_throttle::LogThrottle;
 
 /// Within this interval, each origin is logged once, and at most [`LOGGED_ORIGINS_MAX`] are logged, since anybody can
 /// invent origins.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const LOGGED_ORIGINS_MAX: usize = 10;
 
-/// The origins that were logged lately, and when.
-#[derive(Debug, Default)]
-pub(super) struct RefusedOrigins(Mutex<Vec<(String, Instant)>>);
+/// A rate-limited log of refused origins.
+#[derive(Debug)]
+pub(super) struct RefusedOrigins(LogThrottle);
+
+impl Default for RefusedOrigins {
+    fn default() -> Self {
+        Self(LogThrottle::with_keys(WARNING_INTERVAL, LOGGED_ORIGINS_MAX))
+    }
+}
 
 impl RefusedOrigins {
     /// Logs a warning if the page may not read the response, or if its cookie was refused.
@@ -32,20 +37,10 @@ impl RefusedOrigins {
         if is_refused
             && let Ok(origin) = page.to_str()
             && origin.len() <= ORIGIN_BYTES_MAX
-            && self.should_warn(origin)
+            && self.0.allow_key(origin)
         {
             warn!(origin, "refused a web page: if it is yours, allow its origin with --cors-origin");
         }
-    }
-
-    fn should_warn(&self, origin: &str) -> bool {
-        let mut logged = self.0.lock();
-        logged.retain(|(_, at)| at.elapsed() < WARNING_INTERVAL);
-        let should_warn = logged.len() < LOGGED_ORIGINS_MAX && logged.iter().all(|(known, _)| known != origin);
-        if should_warn {
-            logged.push((origin.to_owned(), Instant::now()));
-        }
-        should_warn
     }
 }
 
@@ -57,7 +52,7 @@ mod tests {
     async fn requests_from_unknown_origins_cannot_flood_the_log() {
         let origins = RefusedOrigins::default();
         for _ in 0..2 {
-            assert_eq!((0..100).filter(|number| origins.should_warn(&number.to_string())).count(), LOGGED_ORIGINS_MAX);
+            assert_eq!((0..100).filter(|number| origins.0.allow_key(&number.to_string())).count(), LOGGED_ORIGINS_MAX);
             tokio::time::advance(WARNING_INTERVAL).await;
         }
     }

@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("text", &[]),
     ("backoff", &[]),
     ("token_buckets", &[]),
+    ("log_throttle", &[]),
     ("task", &["backoff"]),
     ("histogram", &[]),
     ("trace", &["domain"]),
@@ -37,6 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "control",
             "token_buckets",
+            "log_throttle",
             "domain",
             "task",
             "platform",
@@ -59,6 +61,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "http",
         &[
             "token_buckets",
+            "log_throttle",
             "domain",
             "task",
             "platform",
@@ -79,7 +82,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("webhook", &["backoff", "domain", "task", "text", "state", "broker", "proxy", "node"]),
     ("outbox", &["backoff", "domain", "task", "text", "config", "state", "tls", "dns", "node", "webhook"]),
-    ("peer", &["text", "domain", "state", "rpc", "consensus", "node"]),
+    ("peer", &["log_throttle", "text", "domain", "state", "rpc", "consensus", "node"]),
     (
         "server",
         &[
