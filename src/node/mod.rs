@@ -227,6 +227,11 @@ impl Node {
         Cursor { epoch: self.epoch(), position: self.inner.consensus.progress().borrow().position }
     }
 
+    /// The URL at which clients reach this node.
+    pub(crate) fn client_url(&self) -> &str {
+        &self.inner.settings.member.client
+    }
+
     pub(crate) fn topic_defaults(&self) -> &TopicDefaults {
         &self.inner.settings.new_topics
     }

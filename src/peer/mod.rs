@@ -58,10 +58,10 @@ struct Service {
 
 /// Serves peers until the endpoint's `stop` is cancelled.
 pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metrics: Metrics) {
+    let refusals = RefusalLog::new(node.client_url());
     let service = Service { consensus: node.consensus().clone(), node, forwarders: Arc::default() };
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let refusals = RefusalLog::default();
 
     loop {
         let accepted = tokio::select! {

@@ -15,18 +15,30 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// A rate-limited log of refused connections. All clones share the limit.
 #[derive(Clone, Debug)]
-pub(super) struct RefusalLog(Arc<LogThrottle>);
-
-impl Default for RefusalLog {
-    fn default() -> Self {
-        Self(Arc::new(LogThrottle::new(INTERVAL)))
-    }
+pub(super) struct RefusalLog {
+    throttle: Arc<LogThrottle>,
+    /// The URL of this node's client port.
+    client_url: Arc<str>,
 }
 
 impl RefusalLog {
+    pub(super) fn new(client_url: &str) -> Self {
+        Self { throttle: Arc::new(LogThrottle::new(INTERVAL)), client_url: client_url.into() }
+    }
+
     pub(super) fn warn(&self, address: SocketAddr, error: &HandshakeError) {
-        if self.0.allow() {
-            warn!(peer = %address, error = with_causes(error), "refused a peer connection");
+        if !self.throttle.allow() {
+            return;
+        }
+
+        // An HTTP client causes one of these, depending on which of the two sides use TLS.
+        let may_be_client =
+            matches!(error, HandshakeError::Foreign | HandshakeError::TlsExpected | HandshakeError::Tls(_));
+        let error = with_causes(error);
+        if may_be_client {
+            warn!(peer = %address, error, "refused a peer connection: if it is a client, point it at {}", self.client_url);
+        } else {
+            warn!(peer = %address, error, "refused a peer connection");
         }
     }
 }

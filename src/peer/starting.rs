@@ -21,7 +21,7 @@ use crate::rpc::{Callers, Connection, Endpoint, HandshakeError, Refusal};
 pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
     bootstrap.wait_until_discoverable().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
-    let refusals = RefusalLog::default();
+    let refusals = RefusalLog::new(bootstrap.client_url());
 
     // This future is dropped once the node has started. Close all of its connections then, so that the callers
     // reconnect and reach the running node.

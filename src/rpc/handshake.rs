@@ -183,6 +183,10 @@ async fn accept_without_timeout(
     certificate_matches: impl Fn(NodeId) -> bool,
 ) -> Result<(PeerHello, FrameMacs), HandshakeError> {
     let prefix = read(stream).await?;
+    if HTTP_METHODS.iter().any(|method| prefix.starts_with(method)) {
+        send_and_close(stream, HTTP_RESPONSE.as_bytes()).await;
+        return Err(HandshakeError::Foreign);
+    }
     if version(prefix)? != VERSION {
         let refusal = Refusal::Version { called: VERSION };
         return Err(refuse(stream, &Challenge::new(Err(refusal)).encode(), refusal).await);
@@ -263,10 +267,14 @@ async fn refuse(
     message: &[u8],
     refusal: Refusal,
 ) -> HandshakeError {
+    send_and_close(stream, message).await;
+    HandshakeError::Refused(refusal)
+}
+
+async fn send_and_close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), message: &[u8]) {
     if stream.write_all(message).await.is_ok() {
         lingering_close(stream).await;
     }
-    HandshakeError::Refused(refusal)
 }
 
 /// Waits until the caller has closed the connection. Closing it first could reset it, and a reset discards what the caller
@@ -283,6 +291,13 @@ pub(super) async fn lingering_close(stream: &mut (impl AsyncRead + AsyncWrite + 
 /// How long a refused caller may take to close the connection. This is well below [`HANDSHAKE_TIMEOUT`], or else the
 /// handshake would report a timeout instead of the reason for the refusal.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How the requests of an HTTP/1 client begin, cut to [`PREFIX_BYTES`].
+const HTTP_METHODS: [&[u8]; 7] = [b"GET ", b"HEAD ", b"POST ", b"PUT ", b"PATCH", b"DELET", b"OPTIO"];
+
+/// The response to an HTTP client. It names no address, since the caller is not authenticated.
+const HTTP_RESPONSE: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+    This is repl's port for other nodes (--peer-listen). Clients use the port of --listen, by default one lower.\n";
 
 /// The first byte of a TLS alert record (RFC 8446, section 5.1). In all records, the major version 3 follows it.
 const TLS_ALERT: u8 = 21;

@@ -133,6 +133,19 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
 }
 
 #[tokio::test]
+async fn only_an_http_request_gets_an_http_response() {
+    let requests = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
+        .map(|method| (format!("{method} / HTTP/1.1\r\n\r\n"), Some("HTTP/1.1 400 Bad Request")));
+    for (request, status_line) in requests.into_iter().chain([("SSH-2.0-OpenSSH\r\n".to_owned(), None)]) {
+        let mut response = Vec::new();
+        let mut stream = tokio::io::join(request.as_bytes(), &mut response);
+        let result = accept(&mut stream, &node(2, Some(SECRET)), Callers::All, |_| true).await.map(drop);
+        assert!(matches!(result, Err(HandshakeError::Foreign)), "{request}: {result:?}");
+        assert_eq!(String::from_utf8_lossy(&response).lines().next(), status_line, "{request}");
+    }
+}
+
+#[tokio::test]
 async fn the_handshake_fails_with_a_foreign_protocol_error_if_the_peer_speaks_http() {
     let (mut client, mut server) = duplex(1024);
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");

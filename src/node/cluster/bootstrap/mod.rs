@@ -121,6 +121,11 @@ impl Bootstrap {
         }
     }
 
+    /// The URL at which clients reach this node.
+    pub(crate) fn client_url(&self) -> &str {
+        &self.inner.member.client
+    }
+
     pub(crate) fn is_member(&self) -> bool {
         self.inner.identity.borrow().is_some()
     }
