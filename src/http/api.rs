@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -65,7 +65,7 @@ impl Api {
 
         let app = Arc::new(app);
         let router = router
-            .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See /openapi.json for the routes of this API."))
+            .fallback(async |uri: Uri| Problem::route_not_found(&uri, "See /openapi.json for the routes of this API."))
             .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
         let router = origin::cors(&app.options).layer(AdmissionRouter { app: Arc::clone(&app), router });

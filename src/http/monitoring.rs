@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{Request, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Uri};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -72,9 +72,9 @@ fn routes() -> Router<Arc<App>> {
                 Json(ClusterBody::for_monitors(&app.node).hide_notices_from_check(&headers))
             }),
         )
-        .fallback(async || {
-            Problem::of(
-                ErrorCode::RouteNotFound,
+        .fallback(async |uri: Uri| {
+            Problem::route_not_found(
+                &uri,
                 "This port (`--metrics-listen`) has only /metrics, /livez, /readyz and /cluster.",
             )
         })

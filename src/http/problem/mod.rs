@@ -6,6 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::Uri;
 use axum::http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
@@ -48,6 +49,11 @@ impl Problem {
 
     pub(crate) fn verbatim(code: ErrorCode, detail: String) -> Self {
         Self { code, detail, extra_json_fields: Vec::new(), stream_kind_to_retry: None, wait: Duration::ZERO }
+    }
+
+    /// The problem for a path without a route. It leaves out the query, which may hold a token.
+    pub(super) fn route_not_found(uri: &Uri, advice: &str) -> Self {
+        Self::of(ErrorCode::RouteNotFound, format!("There is no route for `{}`. {advice}", uri.path()))
     }
 
     pub(super) fn disk_too_full_for_changes() -> Self {

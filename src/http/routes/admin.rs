@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::header::{CONNECTION, CONTENT_LENGTH};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
@@ -71,7 +71,7 @@ fn routes(app: Arc<App>) -> Router {
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
         .route("/metrics", get(metrics_page::page))
-        .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See `repl cluster --help` for the commands."))
+        .fallback(async |uri: Uri| Problem::route_not_found(&uri, "See `repl cluster --help` for the commands."))
         .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
         // No token is needed, because the socket's file permissions already restrict who can connect.
         .layer(Extension(Caller::Unrestricted))

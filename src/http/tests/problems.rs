@@ -192,6 +192,14 @@ async fn a_panic_becomes_an_error_response_and_the_next_request_is_served() {
 }
 
 #[tokio::test]
+async fn the_error_for_an_unknown_path_names_the_path_but_not_the_query() {
+    let api = Api::start().await;
+    let response = api.get("/broker/sse?token=secret").await;
+    assert!(response.text().contains("`/broker/sse`"), "{}", response.text());
+    assert!(!response.text().contains("secret"), "{}", response.text());
+}
+
+#[tokio::test]
 async fn an_unknown_path_and_an_unsupported_method_get_error_responses() {
     let api = Api::start().await;
     for path in ["/topics/", "/topics/a//b", "/topics/a/sse/", "/Topics", "//", "/sse/x"] {
