@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 /// Larger than any event that a node sends.
-const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How much text is kept, for error messages, of the lines that are not Server-Sent Events.
 const UNKNOWN_BYTES_MAX: usize = 1_000;

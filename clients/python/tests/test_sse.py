@@ -41,7 +41,7 @@ def test_retry_takes_only_digits():
 
 @pytest.mark.parametrize("chunk", [b"x" * 2**20, b"data: " + b"x" * 2**20 + b"\n"], ids=["one line", "many lines"])
 def test_an_endless_event_is_refused(chunk):
-    with pytest.raises(ValueError, match="too large"):
+    with pytest.raises(ValueError, match="too large: the limit is 16 MiB"):
         parse(*[chunk] * (EVENT_BYTES_MAX // 2**20 + 1))
 
 

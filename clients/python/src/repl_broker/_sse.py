@@ -63,7 +63,7 @@ class Parser:
 
         self._line += rest
         if len(self._line) + len(self._data) > EVENT_BYTES_MAX:
-            raise ValueError("an event is too large")
+            raise ValueError("an event is too large: the limit is 16 MiB")
 
     def end(self) -> None:
         """Parses an unterminated last line when the stream ends. Such a line can't complete an event."""

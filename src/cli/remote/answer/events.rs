@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use super::progress::Progress;
-use crate::client::sse::{Parser, SseEvent};
+use crate::client::sse::{EVENT_BYTES_MAX, Parser, SseEvent};
 use crate::text;
 
 /// Calls `send` with each event to store, until it returns false.
@@ -33,7 +33,7 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool)
         for line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
             let mut complete = None;
             if !parser.feed(line, |event, _| complete = Some(event)) {
-                return Err("an event is too large".to_owned());
+                return Err(format!("an event is too large: the limit is {} MiB", EVENT_BYTES_MAX / (1024 * 1024)));
             }
             let Some(event) = complete else { continue };
             let unknown = parser.take_unknown();
@@ -116,6 +116,12 @@ mod tests {
         ] {
             assert_eq!(check(input), expected, "{input:?}");
         }
+    }
+
+    #[test]
+    fn the_error_for_an_oversized_event_names_the_limit() {
+        let input = format!("data: {}", "x".repeat(EVENT_BYTES_MAX));
+        assert_eq!(check(&input), "[] an event is too large: the limit is 16 MiB");
     }
 
     #[test]
