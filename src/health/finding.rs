@@ -297,7 +297,7 @@ impl Finding {
     /// `consequence` says what the node does meanwhile. The files' paths go into the `cause`, which only admins can see.
     pub(crate) fn file_rejected(node: NodeId, consequence: &str, cause: String) -> Self {
         let text = format!("Node {node} has rejected a changed file. {consequence}, and a restart would fail.");
-        let advice = "Correct the file before you restart the node, which reads it again within seconds.";
+        let advice = "Correct the file. The node reads it again within seconds, and needs no restart.";
         Self { cause: Some(cause), ..Self::new(FindingCode::FileRejected, Some(node), text, advice) }
     }
 

@@ -66,6 +66,7 @@ async fn health_names_each_rejected_file_to_admins_until_it_loads_while_the_old_
     let finding = finding_with_causes(&admin, url, files.len()).await;
     let text = "Node 1 has rejected a changed file. The old contents still apply, and a restart would fail.";
     assert_eq!(finding["text"], text);
+    assert_eq!(finding["advice"], "Correct the file. The node reads it again within seconds, and needs no restart.");
     admin.get(url, "/readyz").await.expect(200);
     admin.publish(url, "news", json!(1)).await;
 
