@@ -6,7 +6,6 @@
 //! Logging never blocks. Lines that can't be written are lost, and counted.
 
 mod journal;
-mod sources;
 mod writer;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -29,7 +28,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use self::journal::JournalWriter;
 pub(crate) use self::journal::mark_as_error;
-use self::sources::WithSources;
 use self::writer::LogWriter;
 use crate::config::LogFormat;
 use crate::trace;
@@ -107,12 +105,12 @@ fn text(
 }
 
 /// Builds a subscriber that writes one JSON object per line, with the event's fields and `timestamp`, `level`, `target`
-/// and `message`.
+/// and `message`. The causes of an error are in `FIELD.sources`.
 fn json(
     filter: EnvFilter,
     writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
 ) -> impl Subscriber + Send + Sync {
-    let format = WithSources(Format::default().json().flatten_event(true).with_span_list(false));
+    let format = Format::default().json().flatten_event(true).with_span_list(false);
     let format = Traced { format, end: "}\n", before: r#","trace_id":""#, after: "\"}\n" };
     let builder = tracing_subscriber::fmt().json().event_format(format);
     builder.with_env_filter(filter).with_writer(writer).finish()
@@ -249,6 +247,20 @@ mod tests {
         let lines = logged("info", || info!(error = &error as &dyn std::error::Error, "retrying"));
         assert_eq!(lines[0]["error"], "can't join");
         assert_eq!(lines[0]["error.sources"], serde_json::json!(["can't connect", "\"node1\" is unknown"]));
+    }
+
+    #[test]
+    fn a_json_line_has_the_key_of_the_causes_only_once() {
+        #[derive(Debug, Error)]
+        #[error("can't reload")]
+        struct Failure(#[source] io::Error);
+
+        // Parsing the line would hide a repeated key.
+        let lines = Lines::default();
+        let error = Failure(io::Error::other("no such file"));
+        let log = || info!(error = &error as &dyn std::error::Error, "retrying");
+        subscriber::with_default(json(parse_filter("info").expect("a level"), lines.clone()), log);
+        assert_eq!(lines.text().matches(r#""error.sources":"#).count(), 1, "{}", lines.text());
     }
 
     /// Logs a line in a request. Returns the id of its trace.
