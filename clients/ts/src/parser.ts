@@ -63,6 +63,7 @@ export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
     lines[0] = rest + lines[0]
     rest = lines.pop() as string
     lines.forEach(parseLine)
-    if (rest.length + (data?.length ?? 0) > EVENT_CHARS_MAX) throw new RangeError('an event is too large')
+    const isTooLarge = rest.length + (data?.length ?? 0) > EVENT_CHARS_MAX
+    if (isTooLarge) throw new RangeError('an event is too large: the limit is 16 MiB')
   }
 }

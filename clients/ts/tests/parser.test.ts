@@ -114,6 +114,7 @@ describe('the parser', () => {
     const chunk = utf8.encode('x'.repeat(1024 * 1024))
     const chunks = (count: number): Uint8Array[] => Array.from({length: count}, () => chunk)
     expect(() => parse('data: ', ...chunks(EVENT_CHARS_MAX / chunk.length))).toThrow(RangeError)
+    expect(() => parse('data: ', ...chunks(17))).toThrow('the limit is 16 MiB')
     const line = [utf8.encode('data: '), chunk, utf8.encode('\n')]
     expect(() => parse(...Array.from({length: 17}, () => line).flat())).toThrow(RangeError)
     expect(parse('data: ', ...chunks(15), '\n\n').events[0]?.data.length).toBe(15 * chunk.length)
