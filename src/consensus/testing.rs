@@ -1,10 +1,14 @@
 //! Starts consensus for unit tests.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
+use tracing::Dispatch;
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use uuid::Uuid;
 
 use super::disk::exports::SnapshotExports;
@@ -80,4 +84,37 @@ pub(super) async fn serve_snapshots(exports: SnapshotExports, alter: fn(u64, &mu
         }
     });
     SnapshotSource::new(Peer::new(endpoint(1), Target::new(address, None, Channel::Snapshot)))
+}
+
+/// Records the lines that this thread logs, until it is dropped.
+pub(super) struct LoggedLines {
+    file: NamedTempFile,
+    _subscriber: DefaultGuard,
+    /// While only one subscriber exists, tracing disables an event for all threads if another thread reaches it first.
+    _second_subscriber: Dispatch,
+}
+
+impl LoggedLines {
+    pub(super) fn record() -> Self {
+        let file = NamedTempFile::new().expect("a temporary file");
+        let writer = Arc::new(file.reopen().expect("the same file"));
+        Self {
+            file,
+            _second_subscriber: Dispatch::new(NoSubscriber::new()),
+            _subscriber: tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(writer).finish()),
+        }
+    }
+
+    pub(super) fn count(&self, text: &str) -> usize {
+        std::fs::read_to_string(&self.file).expect("text").matches(text).count()
+    }
+
+    pub(super) async fn wait_for(&self, text: &str) {
+        let logged = async {
+            while self.count(text) == 0 {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(TEST_TIMEOUT, logged).await.expect(text);
+    }
 }

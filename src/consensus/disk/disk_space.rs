@@ -216,3 +216,26 @@ pub(super) fn with_import_overhead(bytes: u64) -> u64 {
 pub(super) fn space_needed_for_streaming(bytes: u64) -> u64 {
     bytes.saturating_mul(2).saturating_add(IMPORT_OVERHEAD_BYTES_MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::consensus::Timing;
+    use crate::consensus::testing::{LoggedLines, start_first_node};
+
+    #[tokio::test]
+    async fn a_full_disk_is_logged_once_and_so_is_its_recovery() {
+        let logged = LoggedLines::record();
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let disk_space = consensus.replica().disk_space();
+
+        // A checkpoint fails to fit twice.
+        disk_space.wait().await;
+        logged.wait_for("disk full").await;
+        disk_space.wait().await;
+        disk_space.clear_disk_full();
+        logged.wait_for("the disk works again").await;
+
+        assert_eq!((logged.count("disk full"), logged.count("the disk works again")), (1, 1));
+    }
+}

@@ -233,3 +233,29 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         purged.now_or_never().unwrap_or(Ok(()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::TryStreamExt;
+    use openraft::storage::RaftLogStorageExt;
+
+    use super::*;
+    use crate::storage::LogOptions;
+
+    #[tokio::test]
+    async fn a_later_entry_is_never_sent_or_applied_in_place_of_a_purged_one() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let log = Log::open(dir.path(), LogOptions::default()).expect("an empty log");
+        let mut log = LogStorage::new(log, ElectionBackoff::new(Duration::from_secs(1)));
+        let id = |index| LogId { leader_id: 1.into(), index };
+        let entries = [1, 2, 3].map(|index| RaftEntry { log_id: id(index), payload: EntryPayload::Blank });
+        log.blocking_append(entries).await.expect("flushed");
+        log.purge(id(1)).await.expect("purged");
+
+        log.limited_get_log_entries(1, 4).await.expect_err("entry 1 can't be sent");
+        log.entries_stream(1..4).await.try_collect::<Vec<_>>().await.expect_err("entry 1 can't be applied");
+        assert_eq!(log.limited_get_log_entries(2, 4).await.expect("read").len(), 2);
+    }
+}

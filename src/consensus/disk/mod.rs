@@ -11,6 +11,8 @@
 
 pub(super) mod backup_origin;
 pub(super) mod checkpoint;
+#[cfg(test)]
+mod damage_tests;
 pub(super) mod disk_space;
 pub(super) mod erasure;
 pub(super) mod exports;

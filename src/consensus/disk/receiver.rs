@@ -403,4 +403,35 @@ mod tests {
         assert!(matches!(fixture.receive(NO_FAULT).await, Err(SnapshotError::Rows(_))));
         assert_eq!(fixture.bytes_in("follower/segments"), 0);
     }
+
+    #[tokio::test]
+    async fn a_corrupt_or_empty_chunk_does_not_discard_the_chunks_before_it() {
+        let wrong_checksum: Fault = |offset, chunk| {
+            let mut data = chunk.data.take().expect("a chunk").to_vec();
+            data[0] ^= u8::from(offset > 0);
+            chunk.data = Some(data.into());
+        };
+        let empty: Fault = |offset, chunk| {
+            if offset > 0 {
+                *chunk = SnapshotChunk { data: Some(Vec::new().into()), crc32c: crc32c::crc32c(&[]) };
+            }
+        };
+
+        for fault in [wrong_checksum, empty] {
+            let mut fixture = Fixture::new().await;
+            assert!(matches!(fixture.receive(fault).await, Err(SnapshotError::Damaged)));
+            fixture.assert_installs(|offset, _| assert!(offset > 0)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_is_older_than_its_offer_is_rejected() {
+        let mut fixture = Fixture::new().await;
+        let mut offer = fixture.exports.offer(&fixture.leader, None).await.expect("exported");
+        offer.meta.last_log_id = Some(LogId { leader_id: 1.into(), index: 2 });
+        let source = serve_snapshots(fixture.exports.clone(), NO_FAULT).await;
+
+        let received = Box::pin(fixture.receiver.receive(&source, &offer, &fixture.follower)).await;
+        assert!(matches!(received, Err(SnapshotError::Rows(_))), "{received:?}");
+    }
 }

@@ -304,6 +304,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn entries_that_arrive_all_at_once_do_not_accumulate_in_memory() {
+        let mut fixture = Fixture::new();
+        let entries = Vec::from_iter((0..3 * APPLY_BATCH_ENTRIES_MAX).map(|_| Ok((fixture.entry(100), None))));
+        fixture.machine.apply(stream::iter(entries)).await.expect("applied");
+        assert!(fixture.machine.replica.last_checkpoint().applied.is_some());
+    }
+
+    #[tokio::test]
     async fn followers_are_offered_the_current_snapshot_while_the_log_has_the_entries_after_it() {
         let mut fixture = Fixture::new();
         let first = fixture.apply().await;

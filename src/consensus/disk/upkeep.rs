@@ -303,7 +303,7 @@ mod tests {
     use super::*;
     use crate::consensus::Timing;
     use crate::consensus::disk::plan::FreeSpace;
-    use crate::consensus::testing::start_first_node;
+    use crate::consensus::testing::{LoggedLines, TEST_TIMEOUT, start_first_node};
 
     #[tokio::test]
     async fn low_disk_space_makes_background_io_urgent_at_once() {
@@ -327,5 +327,22 @@ mod tests {
         let _blocks_checkpoints = consensus.replica().lock_store().await;
         maintenance.checkpoint().await.expect("consensus runs");
         assert!(maintenance.logged_bytes > 0);
+    }
+
+    #[tokio::test]
+    async fn a_purge_that_is_planned_in_several_rounds_is_logged_once() {
+        let logged = LoggedLines::record();
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let mut maintenance = MaintenanceLoop::new(consensus.clone(), CheckpointOptions::default(), Duration::MAX);
+        consensus.caught_up().await;
+        maintenance.checkpoint().await.expect("consensus runs");
+        let wait = consensus.inner.raft.wait(Some(TEST_TIMEOUT));
+        wait.metrics(|now| now.snapshot.is_some(), "a checkpoint").await.expect("it is taken");
+
+        for _ in 0..2 {
+            maintenance.purge(u64::MAX).await.expect("consensus runs");
+        }
+        assert_eq!(logged.count("purging the log"), 1);
     }
 }
