@@ -308,6 +308,15 @@ mod tests {
         check("inbox:{sub}", Some(&"x".repeat(255)), None);
     }
 
+    #[test]
+    fn a_new_token_is_reported_as_expired_if_it_expires_in_the_second_of_its_issue() {
+        let check = |millis| {
+            let issued_at = Timestamp::from_millis(5_000);
+            UnsignedToken { issued_at, expires_at: Timestamp::from_millis(millis), ..UnsignedToken::default() }.check()
+        };
+        assert_eq!([5_000, 5_999, 6_000].map(check), [Err(ClaimError::Expired), Err(ClaimError::Expired), Ok(())]);
+    }
+
     proptest! {
         #[test]
         fn a_subject_never_matches_the_inbox_of_another_user(subject in "\\PC{1,6}|[:*{}sub]{1,6}", other in "[a-z]{1,6}") {

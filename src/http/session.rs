@@ -248,3 +248,29 @@ fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphor
         Problem::retry_later(RequestKind::of(parts))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::{KeySet, Rights, TokenPolicy, TokenVerifier};
+
+    /// A skipped check delays presence leaves until its stream closes, which nothing asks a raw stream to do.
+    #[tokio::test]
+    async fn a_guest_whose_session_check_was_skipped_gets_a_deferred_one_unless_their_stream_is_raw() {
+        let verifier = TokenVerifier::new(KeySet::default(), TokenPolicy::default(), Rights::default());
+        let problem = Arc::new(Problem::of(ErrorCode::NotReady, "The session can't be checked."));
+        let guest = Caller::UnusableCookies(verifier.anonymous_credential(), problem);
+        let (mut parts, body) = Request::new(Body::empty()).into_parts();
+        parts.extensions.insert(Arc::new(SessionContext {
+            body: ReplayableBody::new(body),
+            cookies: Mutex::default(),
+            cached_identity: OnceLock::new(),
+            unanswered_check: (Unavailable::Overloaded, DeferredSessionCheck::due_after(true, async {})).into(),
+        }));
+
+        for (kind, is_deferred) in [(RequestKind::Stream, true), (RequestKind::RawStream, false)] {
+            parts.extensions.insert(kind);
+            assert_eq!(deferred_session_check(&guest, &parts).is_some(), is_deferred, "{kind:?}");
+        }
+    }
+}

@@ -64,6 +64,18 @@ async fn a_poll_ends_once_it_has_delivered_a_message_or_a_gap() {
 }
 
 #[tokio::test]
+async fn a_poll_that_reaches_the_replay_limit_is_complete_and_the_next_one_continues() {
+    let api = Api::with(Options { replay_bytes_max: 50_000, ..Options::default() }).await;
+    api.post("/topics", r#"{"name":"news"}"#).await;
+    let mut poller = Poller::start(&api, "topic=news").await;
+    // Each message is a page.
+    api.post_lines("/topics/news", format!("{}\n", json!({ "value": "x".repeat(40_000) })).repeat(3)).await;
+
+    let polls = [poller.poll("0s").await, poller.poll("0s").await];
+    assert_eq!(polls.map(|events| events.matches("createdAt").count()), [2, 1]);
+}
+
+#[tokio::test]
 async fn a_wait_parameter_that_is_not_a_duration_is_ignored() {
     let api = Api::start().await;
     for wait in ["true", "", "-1", "%ff"] {
@@ -120,4 +132,17 @@ async fn the_connection_history_of_a_user_lists_consecutive_polls_as_one_stream(
     let user = api.get(&format!("/users/ada?message={}", first.as_str().expect("an id"))).await;
     assert_eq!(user.at("/history").as_array().map(Vec::len), Some(2), "{}", user.text());
     assert_eq!(user.at("/verdict/outcome"), "sent");
+}
+
+#[tokio::test]
+async fn the_connection_history_of_a_user_lists_polls_as_one_stream_although_another_node_has_served_some() {
+    let api = Api::with_topics(&["news"]).await;
+    let mut poller = Poller::start(&api, "topic=news&as=ada").await;
+    // The client has got this message from another node.
+    let received = api.post("/topics/news", r#"{"value":0}"#).await.at("/id");
+    received.as_str().expect("an id").clone_into(&mut poller.cursor);
+    poller.poll("0s").await;
+
+    let user = api.get("/users/ada").await;
+    assert_eq!(user.at("/history").as_array().map(Vec::len), Some(2), "{}", user.text());
 }

@@ -202,6 +202,9 @@ mod tests {
         assert_eq!(found(&cache, [1].into_iter(), 300), 0);
         assert_eq!(found(&cache, [other].into_iter(), 300), 1);
         insert(&cache, [2].into_iter(), RING_FRAME_BYTES_MAX + 1);
-        assert_eq!(found(&cache, [2].into_iter(), RING_FRAME_BYTES_MAX + 1), 0);
+        insert(&cache, [3, 4].into_iter(), RING_FRAME_BYTES_MAX + 1);
+        for position in 2..=4 {
+            assert_eq!(found(&cache, [position].into_iter(), RING_FRAME_BYTES_MAX + 1), 0);
+        }
     }
 }

@@ -90,6 +90,23 @@ async fn a_caller_without_a_cluster_id_may_only_use_the_join_channel() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_starting_member_responds_only_to_callers_that_want_to_join() {
+    // The callee doesn't present its identity yet. A refusal would tell the other members that it has lost its data.
+    let callee = Endpoint::default();
+    let call = async |caller: Endpoint, channel| {
+        let (mut client, mut server) = duplex(1024);
+        let accepting = accept(&mut server, &callee, Callers::Joining, |_| true);
+        tokio::join!(initiate(&mut client, &caller, channel, None), accepting).0.map(drop)
+    };
+
+    call(Endpoint::default(), Channel::Join).await.expect("admitted");
+    for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status] {
+        let result = call(node(1, None), channel).await;
+        assert!(matches!(result, Err(HandshakeError::Timeout)), "{channel:?}: {result:?}");
+    }
+}
+
 #[tokio::test]
 async fn a_call_that_reaches_the_wrong_node_is_refused_with_the_actual_node_id() {
     let expected = Refusal::WrongNode { actual: Some(NodeId::new(3)) };
