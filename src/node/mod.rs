@@ -351,3 +351,6 @@ fn ticker(period: Duration) -> Interval {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
+
+#[cfg(test)]
+pub(crate) mod tests;
