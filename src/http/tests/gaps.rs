@@ -14,7 +14,7 @@ use crate::domain::{Headers, JsonText, NewMessage, TopicName};
 use crate::state::log::Command;
 
 /// Lets `read` come as far as the store, where it waits until `meanwhile` is done.
-async fn interrupt<T>(read: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {
+pub(super) async fn interrupt<T>(read: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {
     let readers = Builder::new_current_thread().enable_time().max_blocking_threads(1).build().expect("a runtime");
     let (release, released) = mpsc::channel::<()>();
     readers.spawn_blocking(move || released.recv());
@@ -50,7 +50,7 @@ impl Api {
         self.app().node.consensus().replicate(commands).await.expect("applied");
     }
 
-    async fn checkpoint(&self) {
+    pub(super) async fn checkpoint(&self) {
         self.app().node.consensus().export().await.expect("a checkpoint");
     }
 
@@ -155,6 +155,19 @@ async fn a_gap_names_recently_deleted_topics_and_a_second_gap_without_names_cove
 }
 
 #[tokio::test]
+async fn a_resumed_stream_reports_every_deleted_topic_before_it_is_ready() {
+    let api = Api::with_topics(&["first"]).await;
+    let cursor = api.post("/topics/first", r#"{"value":1}"#).await.at("/id");
+    // The topics that the gap doesn't name are more than one batch of deletions.
+    let names: Vec<_> = (0..250).map(|number| format!("t{number}")).collect();
+    api.apply(names.iter().flat_map(|name| [publish(name), delete(name)])).await;
+
+    let path = format!("/sse?topic={}&after={}", names.join("&topic="), cursor.as_str().expect("a cursor"));
+    let text = read_until(&mut api.get_raw(&path, None).await.into_body(), "repl.ready").await;
+    assert_eq!(members(&text, Some("repl.topic"), "topic").len(), names.len());
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn a_replay_of_many_topics_holds_few_of_them_in_memory_and_misses_none() {
     const TOPICS: usize = 20_000;
@@ -249,4 +262,15 @@ async fn a_raw_stream_fails_if_parts_of_a_split_event_expire_while_it_sends_them
     read_until(&mut body, "data: bc").await;
     api.keep("a", 2).await;
     assert!(axum::body::to_bytes(body, usize::MAX).await.is_err());
+}
+
+#[tokio::test]
+async fn a_raw_stream_reports_a_gap_instead_of_beginning_an_event_that_lacks_a_part() {
+    let api = Api::with_topics(&["a"]).await;
+    for part in ["1/3", "3/3"] {
+        let message = json!({ "value": "half", "headers": { "repl.part": part } });
+        assert_eq!(api.post("/topics/a", message.to_string()).await.code(), "");
+    }
+    let text = read_to_end(api.get_raw("/topics/a/sse?format=raw", None).await.into_body()).await;
+    assert!(text.contains(r#""reason":"gap""#) && !text.contains("half"), "{text}");
 }

@@ -4,6 +4,8 @@ use futures_util::future::join_all;
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
 
+use super::gaps::interrupt;
+use super::revocations::TOKEN_ID;
 use super::*;
 use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, KeySet, Rights, TokenPolicy, TokenVerifier};
 use crate::domain::{Retention, Timestamp};
@@ -123,6 +125,35 @@ async fn a_stream_without_control_events_ends_at_a_gap_and_the_next_response_rep
 }
 
 #[tokio::test]
+async fn updates_that_are_published_and_evicted_during_a_replay_arrive_without_a_gap() {
+    let retention = Retention { max_messages: 1, ..Retention::default() };
+    let api = Api::with_hub(Hub { storage_settings: retention.into(), ..hub() }).await;
+    api.update("topic=t&data=stored").await;
+    let mut stream = api.hub_stream("topic=t&lastEventID=earliest&repl=events", None).await.into_body();
+    read_until(&mut stream, "data: stored").await;
+
+    api.update("topic=t&data=evicted").await;
+    api.update(END).await;
+    let text = read_until(&mut stream, "data: end").await;
+    assert!(text.contains("data: evicted") && !text.contains("repl.gap"), "{text}");
+}
+
+#[tokio::test]
+async fn a_stream_whose_token_is_revoked_while_the_history_is_searched_gets_no_cached_updates() {
+    let api = Api::with_hub(hub()).await;
+    api.update("topic=t&private=on&data=secret").await;
+    api.update(END).await;
+    let claims = json!({ "exp": in_an_hour(), "jti": TOKEN_ID, "mercure": { "subscribe": ["t"] } });
+    let token = sign(SUBSCRIBERS, "JWT", &claims);
+    let open = || api.hub_stream("topic=t&lastEventID=earliest", Some(&token));
+    // The first stream fills the cache of encoded updates.
+    assert_eq!(data(open().await).await, ["secret"]);
+
+    let text = interrupt(read_to_end(open().await.into_body()), api.revoke()).await;
+    assert!(!text.contains("secret"), "{text}");
+}
+
+#[tokio::test]
 async fn a_client_gets_an_initial_event_id_that_it_does_not_mistake_for_an_update() {
     let api = Api::with_hub(hub()).await;
     let (line, block) = (":\nid: ID\n", ":\nid: ID\n\n");
@@ -221,6 +252,10 @@ async fn the_hub_validates_mercure_0_x_and_1_x_tokens() {
         claims[claim] = value;
         sign(PUBLISHERS, kind, &claims)
     };
+    let with_detail = |actions: Value, topics: Value| {
+        let detail = json!({ "type": AUTHORIZATION_DETAILS_TYPE, "actions": actions, "topics": topics });
+        v1("at+jwt", "authorization_details", json!([detail]))
+    };
     let all = json!({ "publish": ["*"] });
     for (case, token, expected) in [
         ("0.x", token(PUBLISHERS, "t"), [200, 200]),
@@ -234,6 +269,8 @@ async fn the_hub_validates_mercure_0_x_and_1_x_tokens() {
         ("iss", v1("at+jwt", "iss", json!("other")), [401, 401]),
         ("aud", v1("at+jwt", "aud", json!("other")), [401, 401]),
         ("1.x without exp", v1("at+jwt", "exp", Value::Null), [401, 401]),
+        ("no actions", with_detail(json!([]), json!([{ "match": "t" }])), [401, 401]),
+        ("no topics", with_detail(json!(["publish"]), json!([])), [401, 401]),
         ("expired", v1("at+jwt", "exp", json!(1)), [401, 401]),
     ] {
         for (api, status) in [&api, &legacy].into_iter().zip(expected) {

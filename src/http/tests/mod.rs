@@ -26,6 +26,7 @@ mod problems;
 mod publish;
 mod quotas;
 mod random_requests;
+mod revocations;
 mod senders;
 mod sockets;
 mod stream_tickets;
@@ -35,7 +36,6 @@ mod topic_policies;
 mod topics;
 mod traces;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,72 +52,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
-use crate::node::Erasure;
-use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, NodeSettings, Timing, TopicDefaults};
-use crate::state::{DedupWindow, Limits, Quotas};
+use crate::node::tests::{node, node_with_tasks};
+use crate::node::{Node, NodeSettings};
 use crate::task::Supervisor;
-use crate::trace::Tracer;
 
 /// How long a test waits for something that must happen.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A timeout that has to expire in real time. Longer than a busy machine may pause.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A single node that serves. It ends with the test's runtime, and its directory is removed.
-async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
-    node_with_tasks(Supervisor::default(), adjust).await
-}
-
-async fn node_with_tasks(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)) -> Node {
-    let dir = tempfile::tempdir().expect("a directory");
-    let mut settings = NodeSettings {
-        data_dir: dir.path().to_owned(),
-        member: ClusterNode::new("127.0.0.1:7376".to_owned(), "http://127.0.0.1:7375".to_owned(), false),
-        join: Vec::new(),
-        // The number of nodes that bootstrap a cluster together.
-        expected: None,
-        secret: None,
-        tls: None,
-        timing: Timing::default(),
-        key_window: DedupWindow::default(),
-        quotas: Quotas::default(),
-        limits: Limits::default(),
-        keys_max: u64::MAX,
-        total_bytes_max: None,
-        checkpoint: CheckpointOptions::default(),
-        erasure: Erasure::new(Duration::MAX),
-        // Inboxes are the per-user topics `inbox:USER`.
-        new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
-        sender_patterns: Vec::new(),
-        user_history_bytes: 1024 * 1024,
-        shared: BTreeMap::new(),
-        policies: BTreeMap::new(),
-        admits_old_releases: false,
-        is_temporary: false,
-        is_ephemeral: false,
-        ephemeral_timeout: Duration::MAX,
-        presence_grace: Duration::from_millis(100),
-        presence_recheck: None,
-        keep_alive: Duration::from_secs(15),
-        // How long SSE streams have to move to another node.
-        move_window: Duration::from_secs(1),
-        move_window_max: Duration::from_secs(1),
-        close_streams_when_cut_off: false,
-        connections: Connections::new(|| 0),
-        fan_out: Handle::current(),
-        tracer: Tracer::default(),
-    };
-    adjust(&mut settings);
-    let bootstrap = Bootstrap::of(&settings);
-    let node = Node::open(settings, bootstrap, tasks).await.expect("a node");
-    tokio::spawn(async move {
-        std::future::pending::<()>().await;
-        drop(dir);
-    });
-    assert!(node.wait_until_serving().await, "the node is ready");
-    node
-}
 
 async fn app(options: Options) -> App {
     app_of(node(|_| ()).await, options)

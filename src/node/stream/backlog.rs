@@ -87,11 +87,12 @@ impl Stream {
                 loaded => loaded?,
             };
             let Some(messages) = loaded else { return Ok(()) };
-            if self.is_revoked() {
-                return Ok(());
-            }
             self.encode_page(&messages)
         };
+        // The credential may have been revoked while the page was loaded, or while the hub's history was searched.
+        if self.is_revoked() {
+            return Ok(());
+        }
 
         let Replay { backlog, window, .. } = self.replay();
         let covered = backlog.partition_point(|message| message.position <= last);

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use tracing::error;
 
 use super::{Kind, Phase, Stream};
+use crate::broker::frame::AuthReason;
 use crate::broker::{Chunk, Cut, frame};
 use crate::domain::{Cursor, Part, Position};
 use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
@@ -90,6 +91,11 @@ impl Stream {
             Some(reason) => Err(Cut::Auth(reason)),
             None => self.advance_reassembly(last_part, progress).await,
         };
+        if self.is_revoked() {
+            // The credential was revoked while the parts were read, so they must not be sent.
+            return self.final_chunk(&Cut::Auth(AuthReason::Revoked));
+        }
+
         match advanced {
             Ok((next, text)) => {
                 self.set_reassembly(next.map(|progress| Reassembly { last_part, progress }));
