@@ -1,5 +1,7 @@
 //! Restoring from a damaged or foreign store gives a specific error: never a panic, never an incomplete state machine.
 
+use std::convert::Infallible;
+
 use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, restore};
@@ -11,7 +13,7 @@ use crate::domain::{
 };
 use crate::state::log::Command;
 use crate::state::persist::rows::{self, RESERVED_CONSENSUS, RowKey};
-use crate::state::{CodecError, Inconsistency, Machine, PresenceEntry, RestoreError, Ticket};
+use crate::state::{CodecError, Inconsistency, Machine, MachineBuilder, PresenceEntry, RestoreError, Ticket};
 
 /// Commands that produce rows (the store's key-value records) of every kind.
 pub(super) fn commands() -> Vec<Command> {
@@ -82,6 +84,18 @@ fn a_missing_row_is_detected() {
             _ => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Access)), "{error}"),
         }
     }
+}
+
+#[test]
+fn messages_without_a_topic_row_are_refused_even_if_the_replaced_state_has_that_topic() {
+    let mut rows = rows();
+    let mut replaced = restore(rows.clone()).expect("the rows of a checkpoint");
+    let id = replaced.topics.get(&name("billing")).expect("the newest topic").id;
+    rows.remove(&RowKey::Topic(id).encode());
+
+    let mut builder = MachineBuilder::reusing(replaced.take_topics());
+    let error = rows.iter().try_for_each(|(key, value)| builder.add_row::<Infallible>(key, value));
+    assert!(matches!(error, Err(RestoreError::Contradiction(Inconsistency::Orphan(orphan))) if orphan == id));
 }
 
 #[test]

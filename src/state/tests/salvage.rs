@@ -11,7 +11,7 @@ use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, Position, Retention};
 use crate::state::log::Command;
 use crate::state::rows::{self, PackedKey};
-use crate::state::{DedupWindow, LostTopic, Machine, Salvage, eviction};
+use crate::state::{DamagedRowContent, DedupWindow, LostTopic, Machine, Salvage, eviction};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 
@@ -80,6 +80,27 @@ fn without(rows: &Rows, is_lost: &[bool]) -> Rows {
     let lost: BTreeSet<_> =
         packed(rows).zip(is_lost).filter(|(_, is_lost)| **is_lost).map(|((key, _), _)| key.to_vec()).collect();
     rows.clone().into_iter().filter(|(key, _)| !lost.contains(key)).collect()
+}
+
+#[test]
+fn a_damaged_row_of_idempotency_keys_is_rebuilt_only_if_its_keys_are_in_memory() {
+    let mut replica = Replica::default();
+    for key in ["first", "second"] {
+        let key = IdempotencyKey::parse(key).expect("a key");
+        let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, Some(key));
+        let create = Some(DefaultSettings::default());
+        replica.apply(&entry_at(7, vec![Command::Publish { topic: name("a"), messages: vec![message], create }]));
+        replica.checkpoint();
+    }
+
+    // Rows of idempotency keys sort after rows of messages.
+    let all: Vec<_> = packed(&replica.rows).collect();
+    let [_, _, (lost, _), (intact, value)] = all.as_slice() else { panic!("{all:?}") };
+    let machine = salvage(&without(&replica.rows, &[false, false, true, false]));
+
+    assert!(matches!(machine.damaged_row_content(lost, Some(intact)), DamagedRowContent::Lost));
+    let DamagedRowContent::Known(rebuilt) = machine.damaged_row_content(intact, None) else { panic!("not rebuilt") };
+    assert_eq!(rebuilt, [(intact.to_vec(), value.clone())]);
 }
 
 proptest! {

@@ -77,6 +77,59 @@ fn a_topic_pattern_search_visits_few_non_matching_names_and_bounds_its_work_per_
 }
 
 #[test]
+fn a_topic_search_ends_at_the_name_at_which_its_visitor_stops() {
+    let mut machine = Machine::new();
+    apply(&mut machine, 0, ["a", "b", "c"].map(|topic| publish(topic, None)));
+
+    let mut search = Search::new([pattern("*")]);
+    let mut visited = Vec::new();
+    search.step(&machine, |topic| {
+        visited.push(topic.clone());
+        if *topic == name("b") { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    assert_eq!(visited, ["a", "b"].map(name));
+    assert!(search.is_done());
+}
+
+/// Resumes after `cursor`. Returns what the scan finds, and the work of each step but the last.
+fn resume_in_steps(machine: &Machine, selection: Selection, cursor: Position) -> (HistoryScanResult, Vec<usize>) {
+    let mut scan = HistoryScan::new(Arc::new(selection), WantedMessages::After(cursor), machine.position());
+    let mut steps = Vec::new();
+    loop {
+        match scan.step(machine) {
+            ControlFlow::Break(found) => return (found, steps),
+            ControlFlow::Continue(work) => steps.push(work),
+        }
+    }
+}
+
+#[test]
+fn a_resume_finds_many_changed_topics_in_bounded_steps() {
+    let mut machine = Machine::new();
+    publish_to_users(&mut machine, 0..20_000);
+    let cursor = machine.position();
+    publish_to_users(&mut machine, (0..20_000).step_by(25));
+
+    let (found, steps) = resume_in_steps(&machine, matching("user:*"), cursor);
+    assert_eq!(locate_all(&machine, found.unread, machine.position()).len(), 800);
+    assert!(steps.iter().all(|work| *work < Search::NAMES_PER_STEP + 100), "{steps:?}");
+}
+
+#[test]
+fn a_resume_by_many_patterns_examines_dropped_tombstones_in_several_steps() {
+    let mut machine = Machine::new();
+    apply(&mut machine, 0, [publish("other", None)]);
+    let deleted: Vec<_> = (0..1_500).map(|number| (name(&format!("{number}:z")), machine.position())).collect();
+    machine.tombstones.dropped.add(&deleted);
+
+    // Each pattern is compared with all summaries, and only the last one matches any.
+    let patterns = ["*:a", "*:b", "*:c", "*:d", "*:z"].map(pattern).into();
+    let (found, steps) = resume_in_steps(&machine, Selection { patterns, ..Selection::default() }, Position::ZERO);
+    assert!(found.has_unnamed_gap);
+    assert_eq!(steps, [2 * deleted.len(); 2]);
+}
+
+#[test]
 fn a_history_scan_finds_each_message_or_reports_a_gap_when_topics_are_deleted_mid_scan() {
     let (mut machine, topics) = (Machine::new(), || (0..5_000).map(|number| format!("t:{number}")));
     apply(&mut machine, 0, topics().map(|topic| publish(&topic, None)));
@@ -316,6 +369,31 @@ fn summaries_of_dropped_tombstones_are_bounded_in_number_and_never_hide_a_loss()
         let around = pattern(&levels.collect::<Vec<_>>().join(":"));
         assert!(dropped.last_position_for_pattern(&around, &mut 0) >= *last, "{around} for {name}");
     }
+}
+
+#[test]
+fn summaries_of_dropped_tombstones_are_bounded_in_number_if_each_tenant_has_names_of_many_depths() {
+    let names = (0..1_000).flat_map(|tenant| (0..8).map(move |depth| name(&format!("{tenant}{}", ":x".repeat(depth)))));
+    let deleted: Vec<_> = names.zip((1..).map(Position::new)).collect();
+    let mut dropped = DroppedTombstones::default();
+    dropped.add(&deleted);
+
+    assert!(dropped.summaries.len() <= 4_000, "{}", dropped.summaries.len());
+    assert!(deleted.iter().all(|(name, last)| dropped.last_position_for_name(name) >= *last));
+}
+
+#[test]
+fn the_time_of_publishing_is_known_for_retained_messages_and_for_the_newest_evicted_one() {
+    let mut machine = Machine::new();
+    for millis in [10, 20, 30] {
+        apply(&mut machine, millis, [publish("t", None)]);
+    }
+    let retention = RetentionChange { max_messages: Some(1), max_bytes: None, max_age_seconds: None };
+    let change = SettingsChange { retention, ..SettingsChange::default() };
+    apply(&mut machine, 40, [Command::ChangeTopic { name: name("t"), change }]);
+
+    let millis = |position| machine.published_at(&name("t"), Position::new(position)).map(|time| time.as_millis());
+    assert_eq!([1, 2, 3, 4].map(millis), [None, Some(20), Some(30), None]);
 }
 
 #[test]
