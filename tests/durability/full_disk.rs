@@ -1,8 +1,10 @@
 //! The write-ahead log and the checkpoint store on a full disk.
 
+use std::fs;
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use repl::storage::{Change, Store};
+use repl::storage::{Change, Store, StoreError};
 use tempfile::TempDir;
 
 use super::ext4::Ext4;
@@ -70,4 +72,47 @@ fn a_commit_can_use_reserved_space_on_a_full_disk() {
     disk.free();
     let store = Store::open(&disk.path().join("store")).expect("opens");
     assert_eq!(store.all().collect::<Result<Vec<_>, _>>().expect("intact rows"), rows(2).collect::<Vec<_>>());
+}
+
+#[test]
+#[ignore = "needs root, for a loop device"]
+fn a_refused_reservation_takes_no_disk_space() {
+    let disk = Ext4::new(64 << 20);
+    let store = Store::open(&disk.path().join("store")).expect("opens");
+    assert!(!store.reserve(128 << 20).expect("no I/O error"), "the disk is too small");
+    fs::write(disk.path().join("log"), vec![1; 16 << 20]).expect("there is still space");
+}
+
+#[test]
+#[ignore = "needs root, for a loop device"]
+fn a_store_opens_on_a_disk_that_a_copy_of_its_database_would_fill() {
+    let disk = Ext4::new(16 << 20);
+    let dir = disk.path().join("store");
+    let row = Change::Put { key: vec![1], value: vec![7; 100_000] };
+    Store::open(&dir).and_then(|store| store.commit([row])).expect("commits");
+
+    // sled writes an index when it opens a database, for which a copy that barely fits would leave no room.
+    for spare_kib in 0..8 {
+        let files = fs::read_dir(dir.join("state-1")).expect("reads");
+        let bytes: u64 = files.map(|file| file.and_then(|file| file.metadata()).expect("exists").len()).sum();
+        disk.fill_leaving(bytes + (spare_kib << 10));
+        let store = Store::open(&dir).expect("opens");
+        assert!(store.get(&[1]).expect("intact").is_some());
+        disk.free();
+    }
+}
+
+#[test]
+#[ignore = "needs root, for a loop device"]
+fn a_new_store_on_a_full_disk_reports_the_lack_of_space_and_no_damage() {
+    let disk = Ext4::new(16 << 20);
+    let dir = disk.path().join("store");
+    for free_kib in 4..20 {
+        disk.fill_leaving(free_kib << 10);
+        let error = Store::open(&dir).expect_err("it doesn't fit");
+        let is_full = matches!(&error, StoreError::Io { source, .. } if source.kind() == ErrorKind::StorageFull);
+        assert!(is_full, "with {free_kib} KiB: {error:?}");
+        disk.free();
+    }
+    Store::open(&dir).expect("it fits now");
 }

@@ -424,6 +424,33 @@ mod tests {
     }
 
     #[test]
+    fn an_operator_may_keep_other_files_in_a_directory_that_has_an_identity() {
+        let dir = temporary();
+        DataDir::open(dir.path()).and_then(|data| data.write_identity(&IDENTITY)).expect("writes");
+        fs::write(dir.path().join("notes.txt"), "some notes").expect("writes");
+        assert_eq!(DataDir::open(dir.path()).expect("opens").identity().expect("reads"), Some(IDENTITY));
+    }
+
+    #[test]
+    fn data_is_discarded_only_if_the_current_identity_is_marked_as_removed() {
+        let dir = temporary();
+        let data = DataDir::open(dir.path()).expect("opens");
+        let discards = || {
+            fs::create_dir_all(data.log_dir()).expect("creates");
+            let is_removed = data.discard_if_removed().expect("no I/O error");
+            assert_eq!(data.log_dir().exists(), !is_removed);
+            is_removed
+        };
+
+        data.write_identity(&IDENTITY).expect("writes");
+        assert!(!discards(), "there is no marker");
+        data.mark_removed().expect("writes");
+        assert!(discards());
+        data.write_identity(&Identity { node: NodeId::new(4), ..IDENTITY }).expect("writes");
+        assert!(!discards(), "the marker names the previous identity");
+    }
+
+    #[test]
     fn the_addresses_of_other_nodes_are_kept() {
         let temporary = temporary();
         let dir = DataDir::open(temporary.path()).expect("opens");

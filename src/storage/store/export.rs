@@ -358,6 +358,57 @@ mod tests {
     use super::*;
     use crate::fuzz::{Target, tmpfs_dir};
 
+    /// An export of one block, whose header claims `rows` rows. Its checksums and its digest match.
+    fn export_of(keys: &[u8], rows: u32) -> Vec<u8> {
+        let mut block = Block::new();
+        keys.iter().for_each(|key| block.push(&[*key], b"value"));
+        let block = Block { rows, ..block }.sealed();
+        let mut trailer = Trailer::new();
+        trailer.add(&block);
+        [&HEADER, block.bytes(), &trailer.finish().0].concat()
+    }
+
+    /// The number of rows that a reader returns before it refuses `input`, and its reason.
+    fn refusal(input: impl Read) -> (usize, String) {
+        let mut rows = 0;
+        let read = Reader::new(Path::new("export"), input)
+            .and_then(|reader| reader.rows().try_for_each(|row| row.map(|_| rows += 1)));
+        match read {
+            Err(StoreError::BadExport { what, .. }) => (rows, what),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_malformed_export_is_refused_before_any_row_of_a_bad_block_is_returned() {
+        let intact = export_of(&[1, 2], 2);
+        let flipped = |at: usize| {
+            let mut bytes = intact.clone();
+            bytes[at] ^= 1;
+            bytes
+        };
+
+        for (bytes, rows, what) in [
+            (b"some other kind of file".to_vec(), 0, "its file format is not recognized"),
+            (flipped(intact.len() - Trailer::BYTES - 1), 0, "a block doesn't match its checksum"),
+            (export_of(&[2, 1], 2), 0, "its rows are not sorted"),
+            (export_of(&[1, 1], 2), 0, "its rows are not sorted"),
+            (export_of(&[1, 2], 3), 0, "a block has a wrong number of rows"),
+            (flipped(intact.len() - 1), 2, "it doesn't match its digest"),
+        ] {
+            assert_eq!(refusal(bytes.as_slice()), (rows, what.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_block_with_an_impossible_length_is_not_read_into_memory() {
+        const REST_BYTES: u64 = 1024 * 1024;
+        let start = [HEADER, [u8::MAX; Block::HEADER_BYTES]].concat();
+        let mut rest = io::repeat(0).take(REST_BYTES);
+        assert_eq!(refusal(start.as_slice().chain(&mut rest)), (0, "a block is too long".to_owned()));
+        assert_eq!(rest.limit(), REST_BYTES);
+    }
+
     #[test]
     fn fuzz_exports() {
         let dir = tmpfs_dir();

@@ -96,6 +96,17 @@ fn the_small_segments_of_a_quiet_node_are_merged() {
 }
 
 #[test]
+fn small_segments_of_metadata_rows_are_merged_once_there_are_more_than_32() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    for count in 1..=33 {
+        store.commit([put_metadata(count, 100)]).expect("commits");
+        assert_eq!(store.reclaim(PLENTY, PLENTY).expect("works"), count == 33, "{count} segments");
+    }
+    assert!(files(dir.path()).len() < 2 * 32 && rows(&store).len() == 33);
+}
+
+#[test]
 fn a_lazy_export_matches_a_file_export_despite_later_commits_and_frees_its_files_on_drop() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
@@ -114,6 +125,19 @@ fn a_lazy_export_matches_a_file_export_despite_later_commits_and_frees_its_files
     assert_ne!(disk_bytes(&dir.path().join("state")), 0);
     drop(export);
     assert_eq!(disk_bytes(&dir.path().join("state")), 0);
+}
+
+#[test]
+fn a_lazy_export_of_many_small_rows_matches_a_file_export() {
+    let dir = tmpfs_dir();
+    let store = Store::open(&dir.path().join("state")).expect("opens");
+    store.commit((0..6_000).map(|position| put(1, position, 40))).expect("commits");
+    let file = fs::read(store.export(&dir.path().join("file")).expect("exports").file).expect("reads");
+
+    let export = store.freeze().and_then(|rows| rows.export_lazily()).expect("exports");
+    let lazy = dir.path().join("lazy");
+    export.write_to(&mut File::create(&lazy).expect("creates")).expect("writes");
+    assert!(fs::read(lazy).expect("reads") == file);
 }
 
 #[test]
@@ -258,6 +282,60 @@ fn a_metadata_row_is_lost_only_if_both_copies_have_more_than_one_damaged_bit() {
 }
 
 #[test]
+fn a_damaged_metadata_row_is_not_reported_as_corrupt_once_a_copy_is_readable_again() {
+    let dir = tmpfs_dir();
+    let (store, pair) = numbered_store(dir.path());
+    let flip_two_bits = |file: &PathBuf| [350, 360].into_iter().for_each(|at| flip_a_bit(file, |_| at));
+    pair.iter().for_each(flip_two_bits);
+    assert!(matches!(store.get(&metadata_key(3)), Err(StoreError::Damaged { .. })));
+    assert_eq!(store.corrupt_values(&metadata_key(3)).len(), 2);
+
+    // A salvage discards a row for good if it gets corrupt values.
+    flip_two_bits(&pair[1]);
+    assert!(store.corrupt_values(&metadata_key(3)).is_empty());
+}
+
+#[test]
+fn a_scrub_of_metadata_rows_begins_with_the_newest_segment_and_stops_at_its_budget() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    for number in [1, 2] {
+        store.commit([put_metadata(number, 96)]).expect("commits");
+    }
+    files(dir.path()).iter().for_each(|file| DAMAGES[3](file));
+
+    store.scrub_metadata(1).expect("works");
+    assert_eq!(store.damaged_metadata_rows(9), [metadata_key(2)]);
+    store.scrub_metadata(PLENTY).expect("works");
+    assert_eq!(store.damaged_metadata_rows(9), [1, 2].map(metadata_key));
+}
+
+#[test]
+fn a_missing_or_empty_directory_has_no_store_to_salvage_and_is_not_damaged() {
+    let dir = tmpfs_dir();
+    for path in [dir.path().to_owned(), dir.path().join("missing")] {
+        assert!(Store::open_for_salvage(&path).expect("it is not damaged").is_none());
+    }
+    assert_eq!(fs::read_dir(dir.path()).expect("reads").count(), 0);
+}
+
+#[test]
+fn a_store_without_its_directory_of_segments_is_refused_until_that_is_back() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    store.commit([put(0, 1, 100)]).expect("commits");
+    let expected = rows(&store);
+    drop(store);
+
+    let [segments, elsewhere] = ["segments", "elsewhere"].map(|name| dir.path().join(name));
+    fs::rename(&segments, &elsewhere).expect("renames");
+    assert!(matches!(Store::open_with_check(dir.path(), |_| Ok(())), Err(StoreError::Damaged { .. })));
+    assert!(!segments.exists());
+    fs::rename(&elsewhere, &segments).expect("renames");
+    assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+}
+
+#[test]
 fn a_store_without_both_files_of_metadata_rows_is_refused_until_one_is_back() {
     let dir = tmpfs_dir();
     let (store, pair) = numbered_store(dir.path());
@@ -346,6 +424,24 @@ fn opening_verifies_the_newest_segments_and_only_the_tables_of_older_ones() {
     assert!(!is_noticed(&all[0], |_| 100), "the time to open doesn't grow with the payloads");
     fs::remove_file(&all[0]).expect("removes");
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
+}
+
+/// Another version of the program could write a table whose last entries this one can't decode.
+#[test]
+fn a_segment_whose_table_omits_a_row_is_unreadable_even_if_the_checksum_matches() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    store.commit((1..=2).map(|position| put(1, position, 10))).expect("commits");
+    let intact = fs::read(&files(dir.path())[0]).expect("reads");
+    let number = store.segments().manifest()[0].0;
+    let (rows, table) = intact.split_at(2 * 14);
+
+    let unreadable_segments = |table: &[u8]| {
+        let record = postcard::to_stdvec(&(rows.len(), table.len(), crc32c::crc32c(table), [0_u8].as_slice()));
+        let manifest = [(number, record.expect("encodes").into())].into();
+        Segments::open(&store.inner.directory, &manifest).expect("opens").unreadable.len()
+    };
+    assert_eq!([table, &table[..table.len() - 1]].map(unreadable_segments), [0, 1]);
 }
 
 /// Tables and records have checksums, but those are no proof against another version of the program.

@@ -254,6 +254,27 @@ fn if_a_callback_panics_the_log_fails_and_all_callers_get_an_error() {
     wait_for_callback(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect_err("stopped");
 }
 
+/// Takes a second, because the writer's thread checks its file at that interval.
+#[tokio::test]
+async fn a_log_whose_newest_segment_is_deleted_or_replaced_fails_and_acknowledges_nothing_more() {
+    let logs = [false, true].map(|is_replaced| {
+        let (dir, log) = new_log(small());
+        let newest = segments(&dir).remove(0);
+        fs::remove_file(&newest).expect("removed");
+        if is_replaced {
+            fs::write(&newest, "another file").expect("written");
+        }
+        (dir, log)
+    });
+
+    for (_dir, log) in logs {
+        let mut failed = log.failed();
+        tokio::time::timeout(DEADLINE, failed.wait_for(Option::is_some)).await.expect("it fails").expect("it is open");
+        let refused = wait_for_callback(|done| log.append(entries(0..1, 16), done));
+        assert_eq!(refused.expect_err("it would be lost").kind(), io::ErrorKind::NotFound);
+    }
+}
+
 #[test]
 fn appends_and_truncations_that_would_make_the_log_non_contiguous_are_refused() {
     let (_dir, log) = new_log(small());
@@ -313,6 +334,20 @@ fn purged_segments_are_deleted() {
     let log = reopen(&dir);
     assert_eq!(read_all(&log), entries(495..500, 256));
     assert_eq!(log.state().purged, Some((index(494), Bytes::from_static(b"log id"))));
+}
+
+#[test]
+fn purging_an_index_that_is_already_purged_changes_nothing() {
+    let (dir, log) = new_log(small());
+    append(&log, 0..10, 16);
+    for (upto, log_id) in [(6, "first"), (6, "repeated"), (3, "older")] {
+        wait_for_callback(|done| log.purge(index(upto), log_id.into(), done)).expect("durable");
+    }
+
+    let purged = Some((index(6), Bytes::from("first")));
+    assert_eq!(log.state().purged, purged);
+    drop(log);
+    assert_eq!(reopen(&dir).state().purged, purged);
 }
 
 #[test]

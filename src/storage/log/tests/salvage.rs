@@ -71,6 +71,27 @@ fn a_log_with_a_missing_segment_can_be_rewritten_and_keeps_its_vote() {
 }
 
 #[test]
+fn a_zeroed_header_of_an_unneeded_segment_counts_as_damage_and_does_not_prevent_a_start() {
+    let dir = written_log();
+    let oldest = fs::OpenOptions::new().write(true).open(&segments(&dir)[0]).expect("a segment");
+    oldest.write_all_at(&[0; segment::Header::BYTES], 0).expect("written");
+
+    let error = Log::open(dir.path(), small()).expect_err("refused");
+    assert!(error.is_damage(), "{error}");
+    assert!(is_accepted(&dir));
+}
+
+#[test]
+fn salvage_accepts_a_log_that_ends_in_a_torn_write_or_in_preallocated_space() {
+    for tail in [b"a part of the next write".as_slice(), &[0; 100]] {
+        let dir = written_log();
+        let newest = segments(&dir).pop().expect("a segment");
+        fs::write(&newest, [fs::read(&newest).expect("a file").as_slice(), tail].concat()).expect("written");
+        assert!(is_accepted(&dir), "{tail:?}");
+    }
+}
+
+#[test]
 fn a_stray_segment_of_another_log_prevents_a_start_and_replaces_no_entry() {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..12, 8);

@@ -229,3 +229,35 @@ pub(super) fn wait_until_closed(dir: &Path) -> Result<(), StoreError> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Database, FlushMode, add_crc};
+    use super::*;
+    use crate::fuzz::tmpfs_dir;
+    use crate::storage::store::Store;
+    use crate::storage::store::contents::Contents;
+    use crate::storage::store::tests::{files, metadata_key, rows};
+
+    #[test]
+    fn a_conversion_changes_nothing_if_sled_skips_a_row_that_it_has_returned_before() {
+        let dir = tmpfs_dir();
+        let [old, state] = ["old", "state"].map(|name| dir.path().join(name));
+
+        // Version 2 kept the metadata rows in sled, and had no backup copy.
+        let in_sled = (0..3).map(|number| (metadata_key(number), vec![7_u8].into())).collect();
+        let contents = Contents { in_sled: Arc::new(in_sled), ..Contents::default() };
+        let database = Database::create(&dir.path().join("new"), FlushMode::Synced, &contents).expect("creates");
+        let version = add_crc(VERSION_KEY, &2_u32.to_le_bytes());
+        database.sled.db.insert(layout::internal_key(VERSION_KEY), version).expect("writes");
+        database.sled.sync_all().expect("syncs");
+        drop(database.install(&old).expect("renames"));
+        fs::remove_file(old.join("copy")).expect("removes");
+
+        let reader = LoadedDatabase::read(&old, None).expect("intact").old_format_reader.expect("an earlier version");
+        reader.sled.db.remove(layout::header_key(&metadata_key(1))).expect("removes").expect("was there");
+        let store = Store::open(&state).expect("opens");
+        assert!(matches!(store.convert(reader), Err(StoreError::Damaged { .. })));
+        assert!(rows(&store).is_empty() && files(&state).is_empty() && state.join("state-1").exists());
+    }
+}
