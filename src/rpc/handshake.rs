@@ -295,8 +295,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How the requests of an HTTP/1 client begin, cut to [`PREFIX_BYTES`].
 const HTTP_METHODS: [&[u8]; 7] = [b"GET ", b"HEAD ", b"POST ", b"PUT ", b"PATCH", b"DELET", b"OPTIO"];
 
-/// The response to an HTTP client. It names no address, since the caller is not authenticated.
-const HTTP_RESPONSE: &str = "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+/// The response to an HTTP client. It names no address, since the caller is not authenticated. Its status makes a
+/// client try its other URLs.
+const HTTP_RESPONSE: &str = "HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     This is repl's port for other nodes (--peer-listen). Clients use the port of --listen, by default one lower.\n";
 
 /// The first byte of a TLS alert record (RFC 8446, section 5.1). In all records, the major version 3 follows it.

@@ -152,7 +152,7 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
 #[tokio::test]
 async fn only_an_http_request_gets_an_http_response() {
     let requests = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-        .map(|method| (format!("{method} / HTTP/1.1\r\n\r\n"), Some("HTTP/1.1 400 Bad Request")));
+        .map(|method| (format!("{method} / HTTP/1.1\r\n\r\n"), Some("HTTP/1.1 503 Service Unavailable")));
     for (request, status_line) in requests.into_iter().chain([("SSH-2.0-OpenSSH\r\n".to_owned(), None)]) {
         let mut response = Vec::new();
         let mut stream = tokio::io::join(request.as_bytes(), &mut response);

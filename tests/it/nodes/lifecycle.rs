@@ -452,7 +452,7 @@ async fn a_client_at_the_peer_port_is_told_so_and_the_log_names_the_client_port(
     let node = &cluster.nodes[0];
     let peer_url = format!("http://{}", node.startup_info().peer);
 
-    let response = cluster.client.post(&peer_url, "/topics", &json!({ "name": "news" })).await.expect(400);
+    let response = cluster.client.post(&peer_url, "/topics", &json!({ "name": "news" })).await.expect(503);
     assert!(response.text.contains("Clients use the port of --listen"), "{response:?}");
     node.wait_for_log(&format!("if it is a client, point it at {}", node.url())).await;
 }
