@@ -53,7 +53,10 @@ impl Remedy {
             DataDirError::Version { .. } => Self::UseOtherRelease,
             DataDirError::Damaged { .. } => Self::of_damage(data_dir),
             DataDirError::Io { source, .. } if source.kind() == ErrorKind::NotADirectory => Self::ChooseOtherDirectory,
-            DataDirError::Io { .. } => Self::FixVolume,
+            DataDirError::Io { source, .. } => {
+                let command = source.get_ref().and_then(|cause| cause.downcast_ref::<UnfinishedCommand>());
+                command.map_or(Self::FixVolume, |command| Self::Repeat(*command))
+            }
         }
     }
 

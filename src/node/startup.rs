@@ -96,11 +96,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         let dir = open_data_dir(&settings.data_dir)?;
         if let Some(command) = UnfinishedCommand::at(dir.path()) {
-            let what = match command {
-                UnfinishedCommand::Restore => "restore",
-                UnfinishedCommand::Recover => "recovery",
-            };
-            return Err(StartError::Storage(format!("a {what} of {} was interrupted", dir.path().display())).into());
+            return Err(command.refusal(dir.path()).into());
         }
         if DataDir::has_diverged(dir.path()) {
             return Err(StartError::Storage(DIVERGED.to_owned()).into());

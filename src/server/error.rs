@@ -11,7 +11,7 @@ use super::{KeysError, Listener, Remedy};
 use crate::http::OriginError;
 use crate::node::{Expelled, Fault, NodeError, StartError};
 use crate::rpc::SecretError;
-use crate::storage::{DataDir, DataDirError, UnfinishedCommand};
+use crate::storage::{DataDir, DataDirError};
 use crate::tls::TlsError;
 
 /// Why a server could not start, or had to stop.
@@ -80,7 +80,6 @@ impl RunError {
     pub(crate) fn remedy(&self, data_dir: &Path) -> Option<Remedy> {
         match self {
             Self::DataDir(error) => Some(Remedy::of_data_dir(error, data_dir)),
-            Self::Node(_) if let Some(command) = UnfinishedCommand::at(data_dir) => Some(Remedy::Repeat(command)),
             Self::Node(_) | Self::Fault(_) if DataDir::has_diverged(data_dir) => Some(Remedy::MoveDataDirAside),
             Self::Node(error) => Remedy::of_start(error, data_dir),
             _ => None,

@@ -167,9 +167,7 @@ impl Rescue {
 
     fn prepare_store(&mut self, dir: &Path, set_aside_dir: &Path) -> Result<(), NewClusterError> {
         if self.has_unusable_store {
-            // Only a rename within one directory is atomic, so that is how the store is taken out of use.
-            storage::link_into(dir, set_aside_dir)?;
-            fs::remove_dir_all(Store::quarantine(dir)?)?;
+            set_store_aside(dir, set_aside_dir)?;
         }
 
         let Some(Checkpoint { store, applied, metadata, salvaged_state, .. }) = &mut self.checkpoint else {
@@ -276,6 +274,20 @@ impl Checkpoint {
         }
         losses
     }
+}
+
+/// Moves a store into `set_aside_dir`. A rename between directories could lose it in a power cut, so its files are
+/// linked there, and a rename within the data directory then takes it out of use.
+fn set_store_aside(dir: &Path, set_aside_dir: &Path) -> Result<(), NewClusterError> {
+    if dir.is_symlink() {
+        // The store is on another volume, where it stays. Only the link is at risk.
+        fs::create_dir_all(set_aside_dir)?;
+        fs::rename(dir, set_aside_dir.join(dir.file_name().unwrap_or_default()))?;
+    } else {
+        storage::link_into(dir, set_aside_dir)?;
+        fs::remove_dir_all(Store::quarantine(dir)?)?;
+    }
+    Ok(())
 }
 
 /// Whether a store has damage. Reads all of it.

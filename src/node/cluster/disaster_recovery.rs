@@ -1,8 +1,8 @@
 //! New clusters from a backup or from the data directory of one node.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tempfile::NamedTempFile;
 use thiserror::Error;
@@ -14,6 +14,9 @@ use crate::control::upgrade::UpgradeTimes;
 use crate::domain::{NodeId, Timestamp};
 use crate::node::startup::FIRST_NODE;
 use crate::storage::{self, DataDir, DataDirError, Identity, Log, LogOptions, SetAside, Space, UnfinishedCommand};
+
+/// The name prefix of the temporary copy of a backup that comes from a pipe.
+const INPUT_COPY_PREFIX: &str = "input-";
 
 /// Why no new cluster was created.
 #[derive(Debug, Error)]
@@ -51,7 +54,10 @@ pub(crate) struct RecoveredCluster {
 impl RecoveryPlan {
     /// Examines the directory of a stopped node, without changing its data.
     pub(crate) fn of(data_dir: &Path) -> Result<Self, DisasterRecoveryError> {
-        if is_restore_unfinished(data_dir) || DataDir::is_vacant(data_dir) && !DataDir::has_log(data_dir) {
+        if is_restore_unfinished(data_dir) {
+            return Err(UnfinishedCommand::Restore.refusal(data_dir).into());
+        }
+        if DataDir::is_vacant(data_dir) && !DataDir::has_log(data_dir) {
             return Err(DisasterRecoveryError::NoNode { path: data_dir.to_owned() });
         }
 
@@ -87,8 +93,6 @@ impl RecoveryPlan {
     /// has completed the recovery.
     pub(crate) fn carry_out(self) -> Result<RecoveredCluster, DisasterRecoveryError> {
         let Self { rescue, node, damaged_files, dir } = self;
-        dir.mark_unfinished(UnfinishedCommand::Recover)?;
-
         let aside = SetAside::unrecovered(dir.path()).next_path();
         for path in damaged_files {
             storage::link_into(&path, &aside).map_err(|source| DataDirError::Io {
@@ -98,16 +102,15 @@ impl RecoveryPlan {
             })?;
         }
 
-        // The new cluster id is saved first. Otherwise, after an interruption, a release that doesn't know the marker
-        // could serve the changed data under the old epoch.
-        let cluster = Uuid::new_v4();
+        // The new cluster id is saved before any data changes, since the marker counts only from then on.
+        let cluster = dir.mark_recovering()?;
         dir.write_identity(&Identity { cluster, node })?;
         dir.save_peers(&[])?;
         dir.save_peer_formats(&BTreeMap::new())?;
         dir.plan_file().remove()?;
 
         rescue.execute(&dir, node, &aside)?;
-        dir.unmark_unfinished(UnfinishedCommand::Recover)?;
+        dir.unmark_recovering()?;
         Ok(RecoveredCluster { id: cluster, set_aside: aside.exists().then_some(aside) })
     }
 }
@@ -143,7 +146,7 @@ pub(crate) fn restore_stream(
     check_data_dir_unused(data_dir)?;
     restore_with_marker(data_dir, |dir| {
         let path = dir.incoming_dir();
-        let copy = NamedTempFile::with_prefix_in("input-", &path)
+        let copy = NamedTempFile::with_prefix_in(INPUT_COPY_PREFIX, &path)
             .and_then(|mut copy| io::copy(backup, &mut copy).map(|_| copy))
             .map_err(|source| DataDirError::Io { doing: "cannot copy the backup", path, source })?;
         restore_into(copy.path(), dir)
@@ -169,23 +172,29 @@ fn restore_with_marker(
 ) -> Result<BackupSummary, DisasterRecoveryError> {
     let dir = DataDir::open(data_dir)?;
     if is_restore_unfinished(data_dir) {
-        dir.discard_unfinished_restore()?;
+        remove_input_copies(&dir);
         return restore(&dir);
     }
     if DataDir::has_log(data_dir) && !open_log(&dir)?.state().is_blank() {
         return Err(DisasterRecoveryError::NotEmpty { path: data_dir.to_owned() });
     }
 
-    dir.mark_unfinished(UnfinishedCommand::Restore)?;
+    dir.mark_restoring()?;
     let restored = restore(&dir);
     // If the backup couldn't be read, the directory is still vacant, and a new node may use it.
     if restored.is_err() && !dir.state_dir().exists() {
-        dir.unmark_unfinished(UnfinishedCommand::Restore)?;
+        dir.unmark_restoring()?;
     }
     restored
 }
 
 fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterRecoveryError> {
+    // What an interrupted restore has written is discarded only for a valid backup.
+    if dir.state_dir().exists() {
+        consensus::inspect_backup(backup)?;
+        dir.discard_unfinished_restore()?;
+    }
+
     let log = open_log(dir)?;
     let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
     // Reset the saved times that delay automatic upgrades of the data format, since an earlier node may have left its
@@ -194,6 +203,15 @@ fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterR
 
     dir.finish_restore(&Identity { cluster: Uuid::new_v4(), node })?;
     Ok(summary)
+}
+
+/// Frees the space of the copies that interrupted restores have left. A running node removes any that remain.
+fn remove_input_copies(dir: &DataDir) {
+    for entry in fs::read_dir(dir.incoming_dir()).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(INPUT_COPY_PREFIX) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn open_log(dir: &DataDir) -> Result<Log, NewClusterError> {

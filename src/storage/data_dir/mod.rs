@@ -39,6 +39,7 @@ use uuid::Uuid;
 
 pub use self::plan_file::BootstrapPlanFile;
 pub(crate) use self::unfinished::UnfinishedCommand;
+use self::unfinished::{RECOVERY_MARKER_FILE, RESTORE_MARKER_FILE};
 use super::durable::{DirectoryLock, create_directory, parent, sync_directory, temp_path, write_atomically};
 use super::set_aside::disk_bytes;
 use super::{Ballast, SetAside};
@@ -128,6 +129,11 @@ impl DataDir {
         let dir = Self { path: path.to_owned(), _lock: lock };
 
         create_directory(&dir.incoming_dir()).map_err(io_error("cannot create", &dir.incoming_dir()))?;
+        // The directory was filled in another way after an interrupted restore. If its identity were lost later, the
+        // marker would let a restore discard that data.
+        if path.join(NODE_FILE).exists() {
+            dir.unmark_restoring()?;
+        }
         Ok(dir)
     }
 
@@ -335,9 +341,9 @@ fn is_known_file(name: &OsStr) -> bool {
         || name == REMOVED_MARKER_FILE
         || name == DIVERGED_MARKER_FILE
         || name == CREATING_CLUSTER_MARKER_FILE
-        || name == UnfinishedCommand::Restore.marker_file()
-        || name == UnfinishedCommand::Recover.marker_file()
-        || [NODE_FILE, BOOTSTRAP_PLAN_FILE, PEERS_FILE, PEER_FORMATS_FILE, UPGRADE_TIMES_FILE]
+        || name == RESTORE_MARKER_FILE
+        || name == RECOVERY_MARKER_FILE
+        || [NODE_FILE, BOOTSTRAP_PLAN_FILE, PEERS_FILE, PEER_FORMATS_FILE, UPGRADE_TIMES_FILE, RECOVERY_MARKER_FILE]
             .iter()
             .any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX) || SetAside::is_known_name(name))

@@ -164,6 +164,11 @@ impl Log {
         recovery::exists(dir)
     }
 
+    /// Deletes the files of a log that isn't open.
+    pub(crate) fn delete(dir: &Path) -> Result<(), LogError> {
+        recovery::delete(dir)
+    }
+
     /// Appends entries, which can be read when this returns. Their indexes must be consecutive and follow the last one.
     /// An empty log that was never purged may begin at any index.
     pub fn append(&self, entries: Vec<(LogIndex, Bytes)>, done: impl FnOnce(io::Result<()>) + Send + 'static) {

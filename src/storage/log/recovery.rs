@@ -72,6 +72,15 @@ pub(super) fn exists(dir: &Path) -> bool {
     segment::list(dir).is_ok_and(|numbers| !numbers.is_empty()) || SyncedOffsetFile::path(dir).exists()
 }
 
+/// Deletes the files of the log in `dir`, and no others.
+pub(super) fn delete(dir: &Path) -> Result<(), LogError> {
+    let path = SyncedOffsetFile::path(dir);
+    if path.exists() {
+        fs::remove_file(&path).map_err(LogError::io("delete", &path))?;
+    }
+    segment::list(dir)?.into_iter().try_for_each(|number| segment::delete(dir, number))
+}
+
 /// Creates a new log.
 fn create(dir: &Path) -> Result<RecoveredLog, LogError> {
     let state = LogState::default();

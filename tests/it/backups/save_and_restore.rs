@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
 use crate::support::backup::{assert_resumes_after_a_gap, save_backup, without_epoch};
-use crate::support::cluster::{Cluster, Proxy, ReservedAddress};
+use crate::support::cluster::{Cluster, Proxy, ReservedAddress, wait_until};
 use crate::support::program::{self, run_command};
 use crate::support::terminal::Terminal;
 use crate::support::topics::delete;
@@ -190,6 +190,78 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     let (code, _) = repl(&["backup", "save", path, "--force"], &directory.path().join("no-node"));
     assert_eq!(code, Some(4));
     assert_eq!(fs::read(&file).expect("the file still exists"), intact);
+}
+
+#[tokio::test]
+async fn after_an_interrupted_restore_a_node_starts_only_once_the_restore_has_been_repeated() {
+    let mut cluster = Cluster::with(1, &["--auto-create"]).await;
+    let client = cluster.client.clone();
+    let orders = client.publish_all(cluster.url(0), "orders", 0..3).await;
+    let (backup, _) = save_backup(&cluster, 0).await;
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.wipe();
+
+    let mut restore = node.command(&["backup", "restore", "-"]).stdin(Stdio::piped()).spawn().expect("it runs");
+    let is_copying = || fs::read_dir(node.data_dir().join("incoming")).ok()?.next().map(drop);
+    wait_until("the command waits for its input", async || is_copying()).await;
+    restore.kill().and_then(|()| restore.wait()).expect("it ends");
+
+    // Neither a recovery nor a restore that fails makes the directory look usable.
+    assert_eq!(node.run(&["recover", "--force-new-cluster"]).await.0, Some(1));
+    assert_eq!(node.run(&["backup", "restore", "-"]).await.0, Some(1));
+    let (code, text) = node.start_expecting_exit().await;
+    assert!(code == Some(1) && text.contains("has not finished") && text.contains("FILE` again"), "{text}");
+
+    let (code, text) = node.run(&["backup", "restore", backup.to_str().expect("UTF-8")]).await;
+    assert_eq!(code, Some(0), "{text}");
+    node.start().await;
+    let restored = client.messages(cluster.url(0), "orders").await.expect("a topic");
+    assert_eq!(without_epoch(&restored), without_epoch(&orders));
+}
+
+#[tokio::test]
+async fn a_repeated_restore_discards_only_what_the_interrupted_one_has_written() {
+    let mut cluster = Cluster::with(1, &["--auto-create"]).await;
+    let orders = cluster.client.publish_all(cluster.url(0), "orders", 0..3).await;
+    let (backup, _) = save_backup(&cluster, 0).await;
+    let restore = ["backup", "restore", backup.to_str().expect("UTF-8")];
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.wipe();
+
+    // A restore ends by renaming its marker.
+    assert_eq!(node.run(&restore).await.0, Some(0));
+    fs::rename(node.data_dir().join("node.json"), node.data_dir().join("restoring")).expect("renamed");
+    let unrelated = node.data_dir().join("log/notes.txt");
+    fs::write(&unrelated, "The log has a volume of its own.").expect("written");
+
+    let (code, text) = node.run(&restore).await;
+    assert!(code == Some(0) && unrelated.exists(), "{text}");
+    node.start().await;
+    let restored = cluster.client.messages(cluster.url(0), "orders").await.expect("a topic");
+    assert_eq!(without_epoch(&restored), without_epoch(&orders));
+}
+
+#[tokio::test]
+async fn the_marker_of_a_command_that_was_finished_in_another_way_does_not_stop_a_node() {
+    let mut cluster = Cluster::with(1, &[]).await;
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    fs::write(node.data_dir().join("restoring"), "").expect("written");
+    fs::write(node.data_dir().join("recovering"), uuid::Uuid::new_v4().to_string()).expect("written");
+
+    assert!(node.try_start().await, "{}", node.log());
+    assert!(!node.data_dir().join("restoring").exists(), "the marker would let a restore discard the data");
+}
+
+#[tokio::test]
+async fn a_new_node_can_use_a_directory_after_a_pipe_has_given_no_backup() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    let node = cluster.prepare(&[]);
+    let (code, text) = cluster.nodes[node].run(&["backup", "restore", "-"]).await;
+    assert!(code == Some(1) && text.contains("it is incomplete"), "{text}");
+    assert!(cluster.nodes[node].try_start().await, "{}", cluster.nodes[node].log());
 }
 
 #[tokio::test]
