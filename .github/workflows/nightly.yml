@@ -42,6 +42,20 @@ jobs:
       - run: make client-chaos SEED="$GITHUB_RUN_NUMBER"
         if: ${{ !cancelled() }}
 
+  crashes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # For strace, and for network, mount and PID namespaces.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/toolchain
+      - run: make crashes CORE_ONLY=1 SEED="$GITHUB_RUN_NUMBER"
+
   kubernetes:
     runs-on: ubuntu-24.04
     timeout-minutes: 120

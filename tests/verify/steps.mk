@@ -5,7 +5,7 @@ QUICK_CHECKS := check-format check-text check-pages check-scripts check-client c
 CRATE_CHECKS := check-lints check-docs
 CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
 CORE_TESTS := test-it test-client old-build test-python test-browser test-guides test-durability test-upgrade test-mercure \
-	test-leaks test-openapi test-unit test-h2spec
+	test-crashes test-leaks test-openapi test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
 TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
@@ -109,6 +109,9 @@ test-chaos: setup build
 
 test-durability: setup build
 	$(STEP) $(TIMED_TEST) --test durability -- $(BROKER_TESTS) $(ARGS)
+
+test-crashes: setup build
+	$(STEP) tests/crashes/run $(or $(ARGS),--sample 25 $(addprefix --seed=,$(SEED)))
 
 test-leaks: build
 	$(STEP) $(TIMED_TEST) --test leaks -- $(BROKER_TESTS) $(ARGS)
