@@ -75,13 +75,17 @@ def first_start():
 def appends():
     """Each message fills a segment of the log, and its checkpoint lets the log delete an old one."""
     with Node(DATA, *SMALL_SEGMENTS) as node:
-        topics = fill_until_purged(node)
+        client = connect(node)
+        client.topics = fill_until_purged(node)
+        # The topic's row ends up in a segment of its own, which the first recorded checkpoint deletes.
+        for text in ["first", "second"]:
+            publish_and_store(client, text + 2 * LONG)
         node.stop()
 
-    recording = begin(topics)
+    recording = begin(client.topics)
     oldest = log_segments()[0]
     with record_node(recording, *SMALL_SEGMENTS) as client:
-        for text in ["first", "second"]:
+        for text in ["third", "fourth"]:
             publish_and_store(client, text + 2 * LONG)
         client.node.wait_until("the log was purged", lambda: not oldest.exists())
         client.publish("orders", "last")
