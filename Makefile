@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help start run check test verify verify-core test-released test-kubernetes test-machine repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd providers golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released test-kubernetes test-machine repeat fix macos arm64 newest cargo-install packages chaos crashes mutants scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd providers golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 # Lists the targets that have a `##` comment, under the `##@` headings.
 help:
@@ -140,6 +140,14 @@ WORLDS_MIN ?= 36
 chaos: ## Search random scenarios of settings, features, clients and faults for a violated guarantee (needs root; at most 30 minutes)
 	tests/verify/own-network env $(if $(PROGRAM),REPL_CHAOS_PROGRAM=$(abspath $(PROGRAM))) REPL_CHAOS_SEED=$(SEED) \
 		REPL_CHAOS_SEARCH=$(WORLDS_MIN) REPL_CHAOS_WORLDS="$(WORLDS)" $(SELECTED_TEST) --test it -- --include-ignored guarantees_under_faults
+
+# Some scenarios: make crashes ARGS="restore recover". Other mixtures: SEED=2. Another build: PROGRAM=path/to/repl.
+crashes: setup $(if $(PROGRAM),,build) ## Start a node on every state that a power cut could leave in small runs (needs root)
+	$(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) tests/crashes/run $(addprefix --seed=,$(SEED)) $(ARGS)
+
+# A part: make mutants ARGS="--guards storage/log --tests 'unit storage::'".
+mutants: setup ## Before a release: switch off each guard in a copy, and list those whose removal no test notices (needs root)
+	tests/mutants/run $(ARGS)
 
 # Another size: make scaling NODES=10. Another build: make scaling PROGRAM=path/to/repl.
 NODES ?= 30
