@@ -121,17 +121,26 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::InUse`], [`DataDirError::NotOurs`], [`DataDirError::Io`].
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        create_directory(path).map_err(io_error("cannot create", path))?;
+        // Opening an existing node's directory syncs nothing, so that even on a hanging disk the node learns its identity,
+        // and can keep empty nodes from forming a second cluster.
+        let has_identity = path.join(NODE_FILE).exists();
+        if !has_identity {
+            create_directory(path).map_err(io_error("cannot create", path))?;
+        }
         reject_foreign_files(path)?;
 
         let lock = DirectoryLock::acquire(path).map_err(io_error("cannot lock", path))?;
         let lock = lock.ok_or_else(|| DataDirError::InUse { path: path.to_owned() })?;
         let dir = Self { path: path.to_owned(), _lock: lock };
 
-        create_directory(&dir.incoming_dir()).map_err(io_error("cannot create", &dir.incoming_dir()))?;
+        let incoming = dir.incoming_dir();
+        if !incoming.is_dir() {
+            create_directory(&incoming).map_err(io_error("cannot create", &incoming))?;
+        }
+
         // The directory was filled in another way after an interrupted restore. If its identity were lost later, the
         // marker would let a restore discard that data.
-        if path.join(NODE_FILE).exists() {
+        if has_identity {
             dir.unmark_restoring()?;
         }
         Ok(dir)
