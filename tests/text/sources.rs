@@ -75,7 +75,10 @@ pub(crate) fn tests_at(file: &str, code: &str) -> usize {
 
 /// Whether a file contains only tests.
 fn is_test(file: &str) -> bool {
-    file.starts_with("tests/") || file.ends_with("/tests.rs") || file.contains("/tests/")
+    file.starts_with("tests/")
+        || file.ends_with("/tests.rs")
+        || file.ends_with("/testing.rs")
+        || file.contains("/tests/")
 }
 
 /// Replaces comments by spaces, so that offsets stay the same.
