@@ -265,12 +265,15 @@ test('a repeated step runs beside a busy process for each core, and Ctrl-C ends 
   assert.ok(!existsSync(join(cwd, 'target/repeat/2')))
 })
 
-test('every test binary and every suite has a step, or is part of make macos or make arm64', () => {
+/** The targets that a workflow or the steps of a release run besides `make verify`. */
+const SEPARATE_TARGETS = ['arm64', 'macos', 'mutants', 'newest', 'providers', 'test-kubernetes', 'test-machine']
+
+test('every test binary and every suite has a step of make verify, or a target of its own', () => {
   const {packages} = JSON.parse(execFileSync('cargo', ['metadata', '--no-deps', '--format-version', '1'], {cwd: ROOT}))
   const binaries = packages.flatMap(({targets}) => targets).filter(({kind}) => kind.includes('test'))
   const suites = readdirSync(join(ROOT, 'tests')).filter((name) => existsSync(join(ROOT, 'tests', name, 'run')))
   const make = (...targets) => execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})
-  const commands = make('macos', 'arm64', ...stepsOf('verify'))
+  const commands = make(...SEPARATE_TARGETS, ...stepsOf('verify'))
   const expected = [...binaries.map(({name}) => `--test ${name} `), ...suites.map((name) => `tests/${name}/run`)]
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])
 })
@@ -296,8 +299,8 @@ function stepsOf(target) {
   return commands.match(/tests\/verify\/all (.*)/)[1].split(/ +/)
 }
 
-test('make golden installs the tool that generates the API reference of the client, without the full setup', () => {
-  assert.deepEqual(setupsOf('golden'), ['tests/verify/setup linters'])
+test('make golden installs the tools that generate the API reference and the manifests, without the full setup', () => {
+  assert.deepEqual(setupsOf('golden'), ['tests/verify/setup linters', 'tests/verify/setup helm'])
 })
 
 test('make check and each of its steps install only the linters', () => {
@@ -355,7 +358,7 @@ test("the setup for CI includes the linters, Debian's packages and the packages 
   const packages = [...folders, ...inBothLanguages, ...inBothLanguages].map((folder) => `the packages of ${folder}`)
 
   const {skips} = attemptsOfSetup(t, [], {CORE_ONLY: '1'})
-  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'Python 3.13', 'h2spec'].sort())
+  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'Node.js 26', 'Python 3.13', 'h2spec'].sort())
 })
 
 test("a release's suite passes only if each of its failures is accepted, for a valid reason", (t) => {
