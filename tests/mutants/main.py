@@ -4,6 +4,7 @@ import argparse
 import json
 import re
 import sys
+import threading
 import time
 import tomllib
 from pathlib import Path
@@ -14,6 +15,8 @@ from search import Search
 
 HERE = Path(__file__).resolve().parent
 LISTED = tomllib.loads((HERE / "survivors.toml").read_text())
+# The test that has last caught each guard. Trying it first saves most of the search.
+CATCHERS = HERE / "catchers.json"
 REASONS = {"saves-work", "improves-message", "covered-by"}
 
 
@@ -29,7 +32,7 @@ def main():
     all_guards = guards.write_copy(HERE.parent.parent, copy)
     tests = suites.build(copy, arguments.folder / "target")
     chosen = [guard for guard in all_guards if re.search(arguments.guards, guard.name)]
-    search = find_catchers(chosen, tests, arguments.tests, arguments.folder / "catchers.json")
+    search = find_catchers(chosen, tests, arguments.tests, read_catchers(all_guards))
 
     problems = compare_with_list(search, all_guards)
     problems += [f"{test} fails without a mutant" for test, run in search.baselines.items() if not run.has_passed]
@@ -44,14 +47,21 @@ def main():
     return 1 if problems else 0
 
 
-def find_catchers(chosen, tests, pattern, memory):
+def read_catchers(all_guards):
+    """Leaves out the guards that no longer exist."""
+    names = {guard.name for guard in all_guards}
+    return {name: test for name, test in json.loads(CATCHERS.read_text()).items() if name in names}
+
+
+def find_catchers(chosen, tests, pattern, remembered):
     """Searches the tests, beginning for each guard with the one that has caught it last time."""
-    remembered = json.loads(memory.read_text()) if memory.exists() else {}
+    lock = threading.Lock()
 
     def report_catch(guard, test):
-        print(f"caught {guard.name}\n    by {test}", flush=True)
-        remembered[guard.name] = str(test)
-        memory.write_text(json.dumps(dict(remembered), indent=1))
+        with lock:
+            print(f"caught {guard.name}\n    by {test}", flush=True)
+            remembered[guard.name] = str(test)
+            CATCHERS.write_text(json.dumps(remembered, indent=2, sort_keys=True) + "\n")
 
     search = Search(chosen, report_catch)
     by_name = {str(test): test for test in tests}
