@@ -29,6 +29,9 @@ async fn with_orders(size: usize) -> (Cluster, Vec<Message>) {
             save_backup(&cluster, 0).await;
         }
     }
+    // Two followers are a majority, so the leader can acknowledge an order before its own log has it.
+    let log = cluster.nodes[0].data_dir().join("log");
+    wait_until("the first node has logged the last order", async || files_with(&log, "order 5").pop()).await;
     (cluster, orders)
 }
 
