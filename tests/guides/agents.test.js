@@ -56,11 +56,14 @@ test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, 
   const compare = async (t, framework, strike, points) => {
     const chat = await open(t, framework)
     const struck = []
+    let lastStrike = Promise.resolve()
     chat.onPoint = async (point) => {
       if (points && !points.includes(point)) return
       struck.push(point)
       await untilFirstWords(chat, point)
-      await strike(chat, point)
+      // Tools that are called together reach their points at once, and Chromium can reject a reload during another.
+      lastStrike = lastStrike.then(() => strike(chat, point))
+      await lastStrike
     }
     assert.deepEqual(await converse(chat), expected.get(framework))
     if (points) assert.deepEqual(struck, points)
