@@ -55,7 +55,9 @@ impl Ext4 {
 
     /// Undoes [`Self::fill`] and [`Self::fill_leaving`].
     pub(crate) fn free(&self) {
-        fs::remove_file(self.mounted_at.join("filler")).expect("it was filled");
+        // A removed file keeps its blocks while it is open, and a process that another test is starting may have
+        // inherited its descriptor. Truncation frees the blocks in any case.
+        File::options().write(true).truncate(true).open(self.mounted_at.join("filler")).expect("it was filled");
     }
 
     /// Prepares a power cut, so that it happens without a delay.
