@@ -361,12 +361,15 @@ test("the setup for CI includes the linters, Debian's packages and the packages 
   assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'Node.js 26', 'Python 3.13', 'h2spec'].sort())
 })
 
+function releasedSuitePasses(t, files, status) {
+  const args = [join(ROOT, 'tests/released/verdict.py'), 'accepted', 'changelog', 'it', 'records', String(status)]
+  return spawnSync('python3', args, {cwd: repository(t, files), env: ENV}).status === 0
+}
+
 test("a release's suite passes only if each of its failures is accepted, for a valid reason", (t) => {
   const passes = (records, status, {suite = 'it', reason = 'prose'} = {}) => {
     const accepted = `[[${suite}]]\ntests = ["a"]\nreason = "${reason}"\nexplanation = "It pins a text."\n`
-    const cwd = repository(t, {accepted, records})
-    const args = [join(ROOT, 'tests/released/verdict.py'), 'accepted', 'it', 'records', String(status)]
-    return spawnSync('python3', args, {cwd, env: ENV}).status === 0
+    return releasedSuitePasses(t, {accepted, changelog: '', records}, status)
   }
   assert.ok(passes('', 0))
   assert.ok(passes('a\t--exact\ta\n', 101))
@@ -375,6 +378,31 @@ test("a release's suite passes only if each of its failures is accepted, for a v
   assert.ok(!passes('a\n', 139), 'the suite has crashed in an accepted test')
   assert.ok(!passes('a\n', 101, {suite: 'python'}), 'the entry is for another suite')
   assert.ok(!passes('a\n', 101, {reason: 'flaky'}), 'the reason does not count')
+})
+
+test("an announced failure must quote the next release's upgrade steps", (t) => {
+  const changelog = [
+    '# Changelog',
+    '## 2.0.0',
+    '### Before you upgrade',
+    '- Remove `--old`\n  from your settings.',
+    '### Fixed',
+    '- A node starts.',
+    '## 1.0.0',
+    '### Before you upgrade',
+    '- Save a backup.',
+  ].join('\n\n')
+  const passes = (announcement) => {
+    const entry = '[[it]]\ntests = ["a"]\nreason = "announced"\nexplanation = "It passes `--old`."\n'
+    const accepted = announcement === undefined ? entry : `${entry}announcement = "${announcement}"\n`
+    return releasedSuitePasses(t, {accepted, changelog, records: 'a\n'}, 101)
+  }
+  assert.ok(passes('Remove `--old` from your settings'))
+  assert.ok(!passes(undefined), 'the entry has no announcement')
+  assert.ok(!passes(' '), 'the announcement is empty')
+  assert.ok(!passes('Remove `--new`'), 'the changelog does not say that')
+  assert.ok(!passes('A node starts'), 'that is no upgrade step')
+  assert.ok(!passes('Save a backup'), 'that is a step of an earlier release')
 })
 
 const FAULTY = {
