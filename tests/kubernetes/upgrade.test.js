@@ -20,33 +20,29 @@ const COPY_OLD_MANIFEST = `git -c 'safe.directory=*' -C '${ROOT}' show ${process
 
 const setVoters = (count) => `sed -i -E 's/^( +replicas: )[0-9]+/\\1${count}/' repl.yaml`
 
+const EXPECT_FIVE_VOTERS = `sed -i -E 's/(REPL_BOOTSTRAP_EXPECT, value: ")[0-9]+/\\15/' repl.yaml`
+
 test("the last release's installation upgrades in place, and no later step deletes a volume", async (t) => {
   const operator = await Operator.create(t, 'production')
-  const staging = await Operator.create(t, 'staging')
   const step = stepsOf(t, operator)
   const apply = (...changes) => operator.run(...changes, STEPS.applyManifest)
   let traffic
   let volumes
 
-  await step('the old manifest grows to five voters as its comments say', async () => {
-    await apply(STEPS.prepare, COPY_OLD_MANIFEST, SHRINK_REQUESTS)
-    await operator.run('kubectl scale statefulset repl --replicas 5', 'kubectl rollout status statefulset repl')
+  await step('the old manifest starts five voters', async () => {
+    await apply(STEPS.prepare, COPY_OLD_MANIFEST, SHRINK_REQUESTS, setVoters(5), EXPECT_FIVE_VOTERS)
     await operator.untilVoters(5)
     traffic = await Traffic.start(t, operator)
     volumes = await operator.volumes()
-
-    // Its pods never start, since it has no Secret.
-    await staging.run(COPY_OLD_MANIFEST, SHRINK_REQUESTS, 'kubectl apply --filename repl.yaml')
   })
 
   await step('the upgrade keeps all five voters and their volumes', async (t) => {
-    await traffic.during(t, () => apply(STEPS.retainVolumes, STEPS.copyManifest, SHRINK_REQUESTS, STEPS.copyReplicas))
+    await traffic.during(t, () => apply(STEPS.copyManifest, SHRINK_REQUESTS, STEPS.copyReplicas))
     assert.deepEqual((await operator.untilVoters(5)).map(({version}) => version), Array(5).fill(VERSION))
     assert.deepEqual(await operator.volumes(), volumes)
   })
 
-  await step('while the old policy exists, a backup is restored to five voters, and a damaged one changes nothing', async () => {
-    await assert.rejects(operator.run('kubectl scale statefulset repl --replicas 0'), /repl-keeps-three-nodes/)
+  await step('a backup is restored to five voters, and a damaged one changes nothing', async () => {
     assert.match(await operator.run(STEPS.backUp, 'mv "$BACKUP" good.backup', 'head -c -10 good.backup >damaged.backup'), /^valid/m)
     const saved = traffic.acknowledged.length
 
@@ -60,11 +56,9 @@ test("the last release's installation upgrades in place, and no later step delet
     volumes = await operator.volumes()
   })
 
-  await step('after another installation and the old policy are removed, scaling to 0 is a pause', async (t) => {
-    await staging.run('kubectl delete --filename repl.yaml', STEPS.deletePolicy)
+  await step('scaling to 0 is a pause', async (t) => {
     await traffic.during(t, async () => {
-      // The API server takes a moment to forget a policy.
-      await operator.run('until kubectl scale statefulset repl --replicas 0; do sleep 1; done')
+      await operator.run('kubectl scale statefulset repl --replicas 0')
       await until('no pod is left', async () => (await operator.get('pods')).items.length === 0)
       await apply()
     })

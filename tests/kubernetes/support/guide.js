@@ -13,6 +13,5 @@ export const STEPS = {
   ...GUIDE.codeBlocks('Restore', 'sh', 'restore'),
   ...GUIDE.codeBlocks('Recover without a majority', 'sh', 'previewRecovery', 'recover'),
   ...GUIDE.codeBlocks('Rotate secrets', 'sh', 'rotateTokenSecret', 'rotateClusterSecret'),
-  ...GUIDE.codeBlocks('Without Helm', 'sh', 'copyManifest', 'applyManifest'),
-  ...GUIDE.codeBlocks('Upgrade from 0.8.0', 'sh', 'retainVolumes', 'copyReplicas', 'deletePolicy'),
+  ...GUIDE.codeBlocks('Without Helm', 'sh', 'copyManifest', 'applyManifest', 'copyReplicas'),
 }
