@@ -6,7 +6,8 @@ use crate::sources::read;
 #[test]
 fn the_notes_of_each_release_begin_with_before_you_upgrade() {
     let changelog = read("CHANGELOG.md");
-    let releases: Vec<_> = changelog.split("\n## ").skip(1).filter_map(|release| release.split_once("\n\n")).collect();
+    let (with_notes, _) = changelog.split_once("\n## Earlier releases\n").expect("the list of earlier releases");
+    let releases: Vec<_> = with_notes.split("\n## ").skip(1).filter_map(|release| release.split_once("\n\n")).collect();
     assert!(!releases.is_empty());
 
     for (version, notes) in releases {

@@ -45,7 +45,7 @@ settings:
   # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory limit (docs/sizing.md).
   max-total-bytes: 4GB
 
-# Nodes without a volume, which an autoscaler starts and stops. The first one upgrades the cluster to data format 11.
+# Nodes without a volume, which an autoscaler starts and stops.
 ephemeral:
   enabled: false
   minReplicas: 1
