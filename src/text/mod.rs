@@ -1,8 +1,8 @@
 //! Reads user-supplied text, allowing for the quirks of editors, spreadsheets and shells.
 //!
-//! All files that people write are read here, and must be UTF-8. Notepad, Excel and `PowerShell` may add a byte-order
-//! mark, which is removed. They may also save UTF-16, which is refused, since its bytes would otherwise be accepted as
-//! a binary secret that differs from the intended one.
+//! All files that people write are read here. They are UTF-8, unless a byte-order mark says that they are UTF-16, as
+//! Notepad and `PowerShell` may save them. An encoding is never guessed. Secrets and keys may be binary, so they are never
+//! transcoded: UTF-16 is refused, since its bytes would otherwise be accepted as a secret that differs from the intended one.
 
 mod input;
 mod pasted;
@@ -13,6 +13,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+use encoding_rs::{Encoding, UTF_8};
 use thiserror::Error;
 
 pub(crate) use self::input::{Input, is_file_name};
@@ -22,8 +23,6 @@ pub(crate) use self::secret_url::SecretUrl;
 
 /// What is shown in place of a secret.
 pub(crate) const HIDDEN: &str = "***";
-
-const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The size limit keeps a wrong path from exhausting memory. It leaves room for a CA bundle of a few hundred kilobytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -52,36 +51,40 @@ impl From<TextError> for io::Error {
     }
 }
 
-/// Removes a byte-order mark.
+/// Removes the byte-order mark of UTF-8.
 ///
 /// # Errors
-/// The text is UTF-16, with or without a BOM.
+/// The text has the byte-order mark of UTF-16.
 pub(crate) fn strip_bom(text: &[u8]) -> Result<&[u8], TextError> {
-    match text {
-        // Require an ASCII character after a UTF-16 BOM. The BOM alone would match one in 32,768 random secrets.
-        [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..] => Err(TextError::Utf16),
-        // Without a BOM, require three ASCII characters in UTF-16, which a random secret is unlikely to match.
-        [a, 0, b, 0, c, 0, ..] | [0, a, 0, b, 0, c, ..] if ![a, b, c].contains(&&0) => Err(TextError::Utf16),
-        _ => Ok(text.strip_prefix(BOM).unwrap_or(text)),
+    match Encoding::for_bom(text) {
+        None => Ok(text),
+        Some((encoding, mark_bytes)) if encoding == UTF_8 => Ok(text.split_at(mark_bytes).1),
+        Some(_) => Err(TextError::Utf16),
     }
 }
 
-/// Reads a file, which may also be a binary secret. Does blocking I/O.
+/// Reads a secret or a key, which may be binary. Does blocking I/O.
 ///
 /// # Errors
-/// It can't be read, is UTF-16, or is too long ([`ErrorKind::FileTooLarge`]).
+/// The file can't be read, is UTF-16, or is too long ([`ErrorKind::FileTooLarge`]).
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(strip_bom(&text)?.to_vec()) }
+    Ok(strip_bom(&read_bounded(path)?)?.to_vec())
 }
 
-/// Like [`read`], but returns a string.
+/// Reads a text file. Does blocking I/O.
 ///
 /// # Errors
-/// [`read`] fails, or the file is not UTF-8.
+/// The file can't be read, is malformed in its encoding, or is too long ([`ErrorKind::FileTooLarge`]).
 pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
-    String::from_utf8(read(path)?).map_err(|_| TextError::Encoding.into())
+    let bytes = read_bounded(path)?;
+    let (text, _, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed { Err(TextError::Encoding.into()) } else { Ok(text.into_owned()) }
+}
+
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(bytes) }
 }
 
 /// Removes whitespace and a pair of quotes around a value. `docker run --env-file` leaves the quotes of an `.env` file, a
@@ -128,20 +131,27 @@ mod tests {
         assert_eq!(strip_bom("\u{feff}Zoë\r\n".as_bytes()), Ok("Zoë\r\n".as_bytes()));
         assert_eq!(strip_bom(b""), Ok(&b""[..]));
         // Only the first U+FEFF is a byte-order mark. The second is part of the text.
-        assert_eq!(strip_bom("\u{feff}\u{feff}".as_bytes()), Ok(BOM));
+        assert_eq!(strip_bom("\u{feff}\u{feff}".as_bytes()), Ok("\u{feff}".as_bytes()));
         let file = temp_file("\u{feff}a".as_bytes());
         assert_eq!((read(&file).expect("read"), read_to_string(&file).expect("read")), (b"a".to_vec(), "a".to_owned()));
     }
 
     #[test]
-    fn utf_16_is_detected_and_random_bytes_are_not_mistaken_for_it() {
-        for text in [&b"\xff\xfea\0b\0"[..], b"\xfe\xff\0a\0b", b"a\0b\0c\0", b"\0a\0b\0c\x20\xac"] {
-            assert_eq!(strip_bom(text), Err(TextError::Utf16));
-            assert!(read(&temp_file(text)).expect_err("UTF-16").to_string().contains("UTF-16"));
+    fn utf_16_is_decoded_in_a_text_file_and_refused_in_a_secret() {
+        for content in [b"\xff\xfe\xeb\0\r\0\n\0", b"\xfe\xff\0\xeb\0\r\0\n"] {
+            let file = temp_file(content);
+            assert_eq!(read_to_string(&file).expect("read"), "ë\r\n");
+            assert!(read(&file).expect_err("UTF-16").to_string().contains("UTF-16"));
         }
-        for secret in [&b"\xff\xfe\x01\x02"[..], b"\xff\xfe", b"\x00\x01", &[0; 32], b"a\0b\0cd"] {
-            assert_eq!(strip_bom(secret), Ok(secret));
+    }
+
+    #[test]
+    fn an_encoding_is_never_guessed() {
+        for secret in [&b"\xff\x01\x02"[..], b"\x00\x01", &[0; 32], b"a\0b\0c\0"] {
+            assert_eq!(read(&temp_file(secret)).expect("read"), secret);
         }
+        let latin_1 = read_to_string(&temp_file(b"Zo\xeb"));
+        assert_eq!(latin_1.expect_err("malformed").to_string(), "the text is not valid UTF-8");
     }
 
     #[test]

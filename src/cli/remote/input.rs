@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ArgMatches;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::de::IgnoredAny;
 
 use super::invalid::report_skipped;
@@ -26,15 +27,25 @@ pub(super) const LINES_ADVICE: &str = "To publish each line as a message, use --
 pub(super) const TOO_LARGE: &str = "A message may have 64 KiB by default, and at most 1 MiB (--message-bytes-max).";
 
 pub(super) fn open(matches: &ArgMatches) -> anyhow::Result<Box<dyn Read + Send>> {
-    Ok(match matches.get_one::<PathBuf>("file").filter(|path| path.as_os_str() != "-") {
-        Some(path) => Box::new(File::open(path).with_context(|| format!("can't read {}", path.display()))?),
+    match matches.get_one::<PathBuf>("file").filter(|path| path.as_os_str() != "-") {
+        Some(path) => open_file(path).with_context(|| format!("can't read {}", path.display())),
         None => {
             if io::stdin().is_terminal() {
                 notice("pub", "type the message, and press Ctrl-D to end it");
             }
-            Box::new(io::stdin())
+            Ok(Box::new(io::stdin()))
         }
-    })
+    }
+}
+
+/// Opens a file, and transcodes it if it has the byte-order mark of UTF-16.
+fn open_file(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    let file = File::open(path)?;
+    // The decoder waits for three bytes, which would hold back a short first line of a pipe.
+    if !file.metadata()?.is_file() {
+        return Ok(Box::new(file));
+    }
+    Ok(Box::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).build(file)))
 }
 
 /// A line of the input.

@@ -53,7 +53,7 @@ async fn values(cluster: &Cluster, topic: &str) -> Vec<Value> {
 #[tokio::test]
 async fn pub_reads_files_in_the_encodings_that_editors_save() {
     let (cluster, folder) = (Cluster::with(1, &["--auto-create"]).await, Folder::new());
-    let cases: [(_, &[_], _, &[_]); 7] = [
+    let cases: [(_, &[_], _, &[_]); 9] = [
         ("json", &[], with_bom("{\"a\": 1}"), &[json!({"a": 1})]),
         ("text", &["--text"], with_bom("hello\r\n"), &[json!("hello")]),
         // Only the last line break is not part of the message.
@@ -62,6 +62,8 @@ async fn pub_reads_files_in_the_encodings_that_editors_save() {
         ("lines", &["--lines", "--text"], with_bom("Zoë\nBob"), &[json!("Zoë"), json!("Bob")]),
         ("jsonl", &["--jsonl"], with_bom("{\"value\": 1}\r\n"), &[json!(1)]),
         ("mark", &["--lines", "--text"], "a\n\u{feff}b".into(), &[json!("a"), json!("\u{feff}b")]),
+        ("wide", &[], utf_16("{\"a\": 1}\r\n"), &[json!({"a": 1})]),
+        ("wide-lines", &["--lines", "--text"], utf_16("Zoë\r\n日本\r\n"), &[json!("Zoë"), json!("日本")]),
     ];
     for (topic, options, content, expected) in cases {
         let file = folder.write(topic, content);
@@ -71,14 +73,6 @@ async fn pub_reads_files_in_the_encodings_that_editors_save() {
         assert_eq!(values(&cluster, topic).await, expected, "{topic}");
     }
 
-    let utf_16_bytes = utf_16("{\"value\": 1}\r\n");
-    for file in [folder.write("wide", &utf_16_bytes), folder.write("wide-without-mark", &utf_16_bytes[2..])] {
-        for options in [&["--jsonl"][..], &["--lines", "--text"], &["--text"], &[]] {
-            let args = [&["pub", "wide", "--server", cluster.url(0), "--file", &file], options].concat();
-            let (code, _, error) = run(&args, &[]).await;
-            assert!(code != Some(0) && error.contains("UTF-16"), "{file}, {options:?}: {error}");
-        }
-    }
     let empty = folder.write("empty", "");
     let (code, _, error) = run(&["pub", "a", "--server", cluster.url(0), "--file", &empty], &[]).await;
     assert_eq!((code, error.as_str()), (Some(2), "error: the input is empty\n"));
@@ -141,15 +135,15 @@ async fn bodies_may_have_a_byte_order_mark_and_end_with_an_empty_line() {
 async fn settings_and_keys_may_have_a_byte_order_mark() {
     let folder = Folder::new();
     let checks = async |args: &[&str]| run(&[&["config", "check"], args].concat(), &[]).await;
-    let files: [(&str, String); 3] = [
-        ("--config", "max-messages = 5\r\n".to_owned()),
-        ("--cluster-secret-file", SECRET.to_owned()),
-        ("--token-secret-file", SECRET.to_owned()),
-    ];
-    for (setting, text) in files {
-        let (code, _, error) = checks(&[setting, &folder.write("marked", with_bom(&text))]).await;
+    for encode in [with_bom, utf_16] {
+        let file = folder.write("settings", encode("max-messages = 54321\r\n"));
+        let (code, shown, error) = run(&["config", "show", "--config", &file], &[]).await;
+        assert!(code == Some(0) && shown.contains("54321"), "{shown}{error}");
+    }
+    for setting in ["--cluster-secret-file", "--token-secret-file"] {
+        let (code, _, error) = checks(&[setting, &folder.write("marked", with_bom(SECRET))]).await;
         assert_eq!((code, error.as_str()), (Some(0), ""), "{setting}");
-        let (code, _, error) = checks(&[setting, &folder.write("wide", utf_16(&text))]).await;
+        let (code, _, error) = checks(&[setting, &folder.write("wide", utf_16(SECRET))]).await;
         assert!(code == Some(2) && error.contains("the text is UTF-16: save it as UTF-8"), "{setting}: {error}");
     }
     let Files { certificate, key } = TestCa::new().issue(folder.0.path(), "node", &["localhost"]);
