@@ -52,7 +52,6 @@ pub(super) fn command() -> Command {
             .value_delimiter(',')
             .value_parser(|text: &str| Pattern::parse(text))
     };
-    let ttl = |text: &str| config::duration(text).context("is not a duration with its unit, such as 15m or 1h");
     let data = |text: &str| anyhow::Ok(MemberData::new(JsonText::parse(text)?)?);
 
     command_group("token", "Create and verify tokens")
@@ -92,7 +91,7 @@ pub(super) fn command() -> Command {
                          REPL_TOKEN_LIFE_MAX",
                     )
                     .default_value("1h")
-                    .value_parser(ttl),
+                    .value_parser(config::duration),
                 )
                 .arg(option("id", "TEXT", "Id by which the token can be revoked (`jti` claim) [default: random]"))
                 .arg(option("key-id", "TEXT", "Id of the signing key (`kid` header)"))
@@ -130,7 +129,7 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
     let now = Timestamp::now();
 
     let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
-    let max_lifetime = node_setting(environment, "REPL_TOKEN_LIFE_MAX").and_then(|value| config::duration(&value));
+    let max_lifetime = node_setting(environment, "REPL_TOKEN_LIFE_MAX").and_then(|value| config::duration(&value).ok());
     let max_lifetime = max_lifetime.unwrap_or(TokenPolicy::default().life_max);
     let is_default = matches.value_source("expires-in") == Some(ValueSource::DefaultValue);
     let ttl = if is_default { ttl.min(max_lifetime) } else { ttl };

@@ -135,13 +135,13 @@ fn set(TopicPolicy { settings, auto_create }: &mut TopicPolicy, key: &str, value
         "auto-create" => *auto_create = Some(entry.switch()?),
         "max-messages" => settings.retention.max_messages = Some(entry.parse()?),
         "max-bytes" => settings.retention.max_bytes = Some(entry.parse::<Size>()?.bytes()),
-        "max-age" => settings.retention.max_age_seconds = Some(entry.read(SECONDS, seconds)?),
+        "max-age" => settings.retention.max_age_seconds = Some(entry.duration(SECONDS, seconds)?),
         "presence" => settings.presence = Some(entry.switch()?),
         "presence-log" => {
             settings.presence_log = Some(Some(entry.read("a topic", |name| TopicName::parse(name).ok())?));
         }
-        "expire-after" => settings.expiry = Some(entry.read("`never`, or a duration from 1s, such as 7d", expiry)?),
-        "end-after" => settings.end.after_seconds = Some(entry.read("`never`, or a duration from 1s to 1d", end)?),
+        "expire-after" => settings.expiry = Some(entry.duration("`never`, or a duration from 1s, such as 7d", expiry)?),
+        "end-after" => settings.end.after_seconds = Some(entry.duration("`never`, or a duration from 1s to 1d", end)?),
         "end-permission" => settings.end.permission = Some(entry.read("`publish` or `manage`", permission)?),
         _ => return Err(format!("has the unknown key `{}`: {}", stray(key), unknown_key_advice(key))),
     }
@@ -172,7 +172,22 @@ impl Entry<'_> {
     }
 
     fn parse<T: ParseValue>(&self) -> Result<T, String> {
+        self.refuse_ambiguous::<T>()?;
         self.read(T::EXPECTED, T::parse)
+    }
+
+    fn duration<T>(&self, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T, String> {
+        self.refuse_ambiguous::<Duration>()?;
+        self.read(expected, parse)
+    }
+
+    fn refuse_ambiguous<T: ParseValue>(&self) -> Result<(), String> {
+        let Self { key, value } = self;
+        let text = scalar(value).unwrap_or_default();
+        match T::ambiguity(&text) {
+            Some(ambiguity) => Err(format!("has `{text}` for `{key}`, which is ambiguous: {ambiguity}")),
+            None => Ok(()),
+        }
     }
 
     fn switch(&self) -> Result<bool, String> {

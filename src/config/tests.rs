@@ -391,6 +391,10 @@ fn an_invalid_value_is_refused_with_its_location() {
         "--keep-alive=15",
         "--keep-alive: `15` is not a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m",
     );
+    check_refused(
+        "--max-age=1M",
+        "--max-age: `1M` is ambiguous: M could mean minutes (as in 1m) or months (as in 30d)",
+    );
     check_refused("--message-bytes-max=2MiB", "--message-bytes-max: `2MiB` is too large: the maximum is 1MiB");
     check_refused("--trace-ratio=1.5", "--trace-ratio: `1.5` is too large: the maximum is 1");
     check_refused("--trace-ratio=NaN", "--trace-ratio: `NaN` is not a number, such as 0.01");

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use ipnet::IpNet;
 
 use super::value::ParseValue;
@@ -69,9 +70,11 @@ impl ParseValue for IpNet {
 }
 
 /// Parses a duration as in settings: `15m`.
-#[must_use]
-pub fn duration(text: &str) -> Option<Duration> {
-    Duration::parse(text)
+///
+/// # Errors
+/// What is wrong with the text, such as "is not a duration …".
+pub fn duration(text: &str) -> Result<Duration, String> {
+    Duration::parse_or_explain(text)
 }
 
 impl ParseValue for Duration {
@@ -79,30 +82,17 @@ impl ParseValue for Duration {
     const EXPECTED: &str = "a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m";
 
     fn parse(text: &str) -> Option<Self> {
-        if text.is_empty() {
+        // A bare zero needs a unit too, since it often stands for "no limit" or "the beginning".
+        if text == "0" || Self::ambiguity(text).is_some() {
             return None;
         }
+        // Durations are added to timestamps, which count milliseconds.
+        humantime::parse_duration(text).ok().filter(|time| u64::try_from(time.as_millis()).is_ok())
+    }
 
-        let mut rest = text;
-        let mut total_ms = 0_u64;
-        while !rest.is_empty() {
-            let unit_at = rest.find(|character: char| !character.is_ascii_digit())?;
-            let (number, from_unit) = rest.split_at(unit_at);
-            let number_at = from_unit.find(|character: char| character.is_ascii_digit()).unwrap_or(from_unit.len());
-            let (unit, after) = from_unit.split_at(number_at);
-
-            let unit_ms = match unit {
-                "ms" => 1,
-                "s" => 1_000,
-                "m" => 60_000,
-                "h" => 3_600_000,
-                "d" => 86_400_000,
-                _ => return None,
-            };
-            total_ms = total_ms.checked_add(number.parse::<u64>().ok()?.checked_mul(unit_ms)?)?;
-            rest = after;
-        }
-        Some(Self::from_millis(total_ms))
+    fn ambiguity(text: &str) -> Option<&'static str> {
+        let mut units = text.split(|letter: char| !letter.is_alphabetic());
+        units.any(|unit| unit == "M").then_some("M could mean minutes (as in 1m) or months (as in 30d)")
     }
 }
 
@@ -123,9 +113,11 @@ impl Size {
 }
 
 /// Parses a number of bytes as in settings: `64KiB`.
-#[must_use]
-pub fn size(text: &str) -> Option<Size> {
-    Size::parse(text)
+///
+/// # Errors
+/// What is wrong with the text, such as "is not a number of bytes …".
+pub fn size(text: &str) -> Result<Size, String> {
+    Size::parse_or_explain(text)
 }
 
 impl ParseValue for Size {
@@ -133,20 +125,17 @@ impl ParseValue for Size {
     const EXPECTED: &str = "a number of bytes, such as 65536, 64KiB, 16MiB or 1GB";
 
     fn parse(text: &str) -> Option<Self> {
-        let unit_at = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(unit_at);
-        let unit: u64 = match unit.trim_start().to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "kb" => 1_000,
-            "mb" => 1_000_000,
-            "gb" => 1_000_000_000,
-            "kib" => 1 << 10,
-            "mib" => 1 << 20,
-            "gib" => 1 << 30,
-            // A unit such as `K` is ambiguous: it could mean 1,000 or 1,024.
-            _ => return None,
-        };
-        number.parse::<u64>().ok()?.checked_mul(unit).map(Self)
+        // A dot may separate thousands: `65.536` must not become 65 bytes.
+        if text.contains('.') || Self::ambiguity(text).is_some() {
+            return None;
+        }
+        text.parse().ok().map(|ByteSize(bytes)| Self(bytes))
+    }
+
+    fn ambiguity(text: &str) -> Option<&'static str> {
+        let ends_with_prefix = text.trim_end().to_ascii_uppercase().ends_with(['K', 'M', 'G', 'T', 'P', 'E']);
+        let is_ambiguous = ends_with_prefix && text.parse::<ByteSize>().is_ok();
+        is_ambiguous.then_some("the unit could be a power of 1000 (as in KB or MB) or of 1024 (as in KiB or MiB)")
     }
 }
 
@@ -193,22 +182,38 @@ mod tests {
         let ms = |text: &str| Duration::parse(text).map(|time| time.as_millis());
         assert_eq!(ms("500ms"), Some(500));
         assert_eq!(ms("0s"), Some(0));
+        assert_eq!(ms("15s"), Some(15_000));
+        assert_eq!(ms("10m"), Some(600_000));
+        assert_eq!(ms("24h"), Some(86_400_000));
         assert_eq!(ms("1h30m"), Some(5_400_000));
         assert_eq!(ms("7d"), Some(604_800_000));
-        for text in ["", "15", "s", "1.5s", "-1s", "1 s", "1y", "10m5", "18446744073709551615d", "1sä"] {
-            assert_eq!(ms(text), None, "{text}");
+        for text in ["", "0", "15", "s", "-1s", "1,5s", "10m5", "1MB", "18446744073709551615s", "1sä"] {
+            assert_eq!(duration(text), Err(format!("is not {}", Duration::EXPECTED)), "{text}");
         }
     }
 
     #[test]
-    fn the_unit_of_a_size_must_be_unambiguous() {
+    fn a_size_is_a_whole_number_with_an_optional_unit() {
         let bytes = |text: &str| Size::parse(text).map(Size::bytes);
         assert_eq!(bytes("65536"), Some(65_536));
+        assert_eq!(bytes("1B"), Some(1));
         assert_eq!(bytes("64KiB"), Some(65_536));
         assert_eq!(bytes("64 kib"), Some(65_536));
+        assert_eq!(bytes("64KB"), Some(64_000));
+        assert_eq!(bytes("16MiB"), Some(16_777_216));
         assert_eq!(bytes("1GB"), Some(1_000_000_000));
-        for text in ["", "B", "64K", "-1", "1.5MiB", "1TiB?", "18446744073709551615KiB", "٣KiB"] {
-            assert_eq!(bytes(text), None, "{text}");
+        for text in ["", "B", "-1", "65.536", "1.5MiB", "1TiB?", "large", "٣KiB"] {
+            assert_eq!(size(text), Err(format!("is not {}", Size::EXPECTED)), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_unit_is_refused_with_its_meanings() {
+        for text in ["1M", "1 M", "1h30M", "1M30s"] {
+            assert!(duration(text).expect_err(text).contains("minutes (as in 1m) or months"), "{text}");
+        }
+        for text in ["64K", "64 k", "1M", "1m", "2G "] {
+            assert!(size(text).expect_err(text).contains("1000 (as in KB or MB) or of 1024"), "{text}");
         }
     }
 }

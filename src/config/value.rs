@@ -13,6 +13,19 @@ pub(super) trait ParseValue: Sized + PartialOrd {
     const EXPECTED: &str;
 
     fn parse(text: &str) -> Option<Self>;
+
+    /// If [`Self::parse`] refuses `text` because it could mean several values, explains which.
+    fn ambiguity(_text: &str) -> Option<&'static str> {
+        None
+    }
+
+    /// Like [`Self::parse`], but returns the end of a sentence that says what is wrong with `text`.
+    fn parse_or_explain(text: &str) -> Result<Self, String> {
+        Self::parse(text).ok_or_else(|| match Self::ambiguity(text) {
+            Some(ambiguity) => format!("is ambiguous: {ambiguity}"),
+            None => format!("is not {}", Self::EXPECTED),
+        })
+    }
 }
 
 /// The type of a setting: one value, an optional one, several, or a switch.
@@ -46,7 +59,7 @@ impl InvalidText {
 
 /// Parses one text, and checks it against the bounds of its setting.
 fn parse<T: ParseValue>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
-    let value = T::parse(text).ok_or_else(|| InvalidText::new(text, format!("is not {}", T::EXPECTED)))?;
+    let value = T::parse_or_explain(text).map_err(|reason| InvalidText::new(text, reason))?;
 
     let bound = |bound: Option<&str>| bound.map(|text| T::parse(text).expect("the bounds in the table are valid"));
     if let (Some(min_text), Some(min)) = (setting.min, bound(setting.min))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -591,10 +592,7 @@ impl Finding {
 }
 
 pub(super) fn format_bytes(bytes: u64) -> String {
-    let (unit, shift) =
-        [("GiB", 30), ("MiB", 20)].into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
-    let tenths = (u128::from(bytes) * 10) >> shift;
-    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+    ByteSize(bytes).to_string()
 }
 
 /// RFC 3339 without fractional seconds.

@@ -21,7 +21,6 @@ mod topic;
 mod user;
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -92,7 +91,7 @@ fn with_common_options(command: Command, codes: &str) -> Command {
     let context = option("context", "NAME", help).conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
                 [default: 30s, but no retries if no server responds when the command starts]";
-    let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(duration);
+    let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(config::duration);
     command.args([server_argument(), context, token_file_argument(), ca_file_argument(), retry_timeout].map(global))
 }
 
@@ -190,10 +189,6 @@ fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> anyhow::Result<T>
 /// Turns each of `options` that is on the command line into a query parameter of the same name.
 fn given(matches: &ArgMatches, options: &[&'static str]) -> Vec<(&'static str, String)> {
     options.iter().filter_map(|name| Some((*name, matches.get_one::<String>(name)?.clone()))).collect()
-}
-
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    config::duration(text).context("is not a duration with its unit, such as 500ms, 15s, 10m or 1h")
 }
 
 fn route(topic: &str) -> String {

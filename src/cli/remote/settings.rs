@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::{ArgMatches, Command, value_parser};
 
 use crate::api::policies::PolicyBody;
@@ -26,8 +26,8 @@ pub(super) fn add(command: Command) -> Command {
             )
             .value_parser(value_parser!(u64)),
         )
-        .arg(option("max-bytes", "SIZE", "Maximum total size of the messages to retain").value_parser(size))
-        .arg(option("max-age", "TIME", "How long to retain messages").value_parser(super::duration))
+        .arg(option("max-bytes", "SIZE", "Maximum total size of the messages to retain").value_parser(config::size))
+        .arg(option("max-age", "TIME", "How long to retain messages").value_parser(config::duration))
         .arg(
             option("presence", "BOOL", "Whether to track which users are subscribed").value_parser(value_parser!(bool)),
         )
@@ -138,16 +138,12 @@ fn in_units(number: u64, units: &[(&str, u64)]) -> String {
     unit.map_or_else(|| number.to_string(), |(name, size)| format!("{}{name}", number / size))
 }
 
-fn size(text: &str) -> anyhow::Result<Size> {
-    config::size(text).context("is not a number of bytes, such as 65536, 64KiB or 16MiB")
-}
-
 /// Parses the value of `--expire-after` or `--end-after`: a duration of at least a second, or `never`.
 fn expiry(text: &str) -> anyhow::Result<Expiry> {
     if text == "never" {
         return Ok(Expiry::Never);
     }
-    let after = super::duration(text)?;
+    let after = config::duration(text).map_err(anyhow::Error::msg)?;
     ensure!(after >= Duration::from_secs(1), "is less than a second");
     Ok(Expiry::AfterSeconds(after.as_secs()))
 }
@@ -160,11 +156,11 @@ mod tests {
     fn retention_limits_are_printed_in_the_units_that_the_options_accept() {
         for (bytes, text) in [(16 << 20, "16MiB"), (5_000_000, "5MB"), (1_025, "1025B"), (0, "0B")] {
             assert_eq!(in_units(bytes, &SIZES), text);
-            assert_eq!(size(text).expect("a size").bytes(), bytes);
+            assert_eq!(config::size(text).expect("a size").bytes(), bytes);
         }
         for (seconds, text) in [(604_800, "7d"), (5_400, "90m"), (61, "61s"), (0, "0s")] {
             assert_eq!(in_units(seconds, &TIMES), text);
-            assert_eq!(super::super::duration(text).expect("a duration").as_secs(), seconds);
+            assert_eq!(config::duration(text).expect("a duration").as_secs(), seconds);
         }
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn command() -> Command {
                 "Exit after this time. The exit code is 7 if the command was still waiting for --count or \
                  --exit-at-ready",
             )
-            .value_parser(super::duration),
+            .value_parser(config::duration),
         )
         .arg(option("format", "TEXT", "Template for printing each message (see the placeholders below)"))
         .arg(
@@ -205,7 +205,7 @@ fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorF
     let start = match tail {
         Some(count) => Some(Start::tail(count)),
         None if from == "now" => Some(Start::ago(Duration::ZERO)),
-        None => config::duration(&from).map(Start::ago),
+        None => config::duration(&from).ok().map(Start::ago),
     };
     if start.is_none() {
         query.push(("after", from));

@@ -17,9 +17,9 @@ use repl::domain::{Pattern, Retention};
 
 const _: fn() -> &'static Setting = || &CONFIG;
 const _: fn() -> &'static [Setting] = || SETTINGS;
-const _: fn(&str) -> Option<Duration> = duration;
+const _: fn(&str) -> Result<Duration, String> = duration;
 const _: fn(SocketAddr) -> SocketAddr = reachable;
-const _: fn(&str) -> Option<Size> = size;
+const _: fn(&str) -> Result<Size, String> = size;
 const _: fn() -> String = template;
 fn call_examine(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
