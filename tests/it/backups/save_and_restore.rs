@@ -342,10 +342,10 @@ async fn a_backup_shows_its_progress_on_a_terminal() {
     }
     node.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n").await.expect("sent");
     node.write_all(&vec![0; 3 * 1024 * 1024]).await.expect("sent");
-    terminal.wait_for_output(" s, 3 MiB").await;
+    terminal.wait_for_output("s, 3.0 MiB").await;
     drop(node);
     assert_eq!(terminal.wait_for_exit().await, Some(1));
     // The progress is erased before the error.
-    terminal.wait_for_output("\r\x1b[Kerror: ").await;
+    terminal.wait_for_output("\r\x1b[2Kerror: ").await;
     assert!(!Path::new(&backup).exists());
 }

@@ -29,7 +29,8 @@ impl Terminal {
         tcsetwinsize(&device, Winsize { ws_row: 20, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 }).expect("resized");
 
         let stdio = || Stdio::from(device.try_clone().expect("a copy"));
-        let child = repl(args).stdin(stdio()).stdout(stdio()).stderr(stdio()).spawn().expect("it runs");
+        let child =
+            repl(args).env("TERM", "xterm").stdin(stdio()).stdout(stdio()).stderr(stdio()).spawn().expect("it runs");
 
         let input = File::from(master);
         let mut output = input.try_clone().expect("a copy");
