@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal};
 
+use unicode_width::UnicodeWidthStr;
+
 use super::escape::{escaped, single_line};
 
 /// The rows of a table, with the headings as the first one.
@@ -24,15 +26,20 @@ pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String 
 
 pub(super) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| escaped(&single_line(cell)))).collect();
-    let width = |cell: &String| cell.chars().count();
-    let widest = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(width).max().unwrap_or(0);
+    let widest =
+        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..COLUMNS).map(widest).collect();
 
     let line = |row: &[String; COLUMNS]| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = row.iter().zip(&widths).map(|(cell, width)| padded(cell, *width));
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
+}
+
+/// Appends spaces until a text fills `width` columns of a terminal, where Chinese characters and emoji take two each.
+pub(super) fn padded(text: &str, width: usize) -> String {
+    text.to_owned() + &" ".repeat(width.saturating_sub(text.width()))
 }
 
 /// Cells are separated by tabs, since they may contain spaces.
@@ -49,6 +56,12 @@ mod tests {
         let rows = [["a\nb\tc\r", "1"].map(str::to_owned)];
         assert_eq!(aligned(&rows), "a\\u000ab\\u0009c\\u000d  1\n");
         assert_eq!(tabbed(&rows), "a\\u000ab\\u0009c\\u000d\t1\n");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_are_aligned() {
+        let rows = [["TOPIC", "N"], ["订单", "1"], ["🎉", "2"], ["e\u{301}", "3"]].map(|row| row.map(str::to_owned));
+        assert_eq!(aligned(&rows), "TOPIC  N\n订单   1\n🎉     2\ne\u{301}      3\n");
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use textwrap::{Options, WordSplitter};
+
 use super::{Fallback, Kind, SETTINGS, Setting, policies};
 
 const HEAD: &str = "\
@@ -52,15 +54,7 @@ fn value(setting: &Setting) -> String {
 
 /// Wraps `text` into TOML comment lines of at most [`WIDTH`] characters.
 fn comment(text: &str) -> String {
-    let mut lines = vec!["#".to_owned()];
-    for word in text.split_whitespace() {
-        let line = lines.last_mut().expect("there is always a line");
-        if line.chars().count() + 1 + word.chars().count() > WIDTH {
-            lines.push(format!("# {word}"));
-        } else {
-            *line += " ";
-            *line += word;
-        }
-    }
-    lines.join("\n") + "\n"
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let options = Options::new(WIDTH).initial_indent("# ").subsequent_indent("# ");
+    textwrap::fill(&words, options.word_splitter(WordSplitter::NoHyphenation)) + "\n"
 }

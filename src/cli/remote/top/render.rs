@@ -1,5 +1,8 @@
 //! Renders the load as text, for the live screen or a pipe.
 
+use textwrap::{Options, WordSplitter};
+use unicode_width::UnicodeWidthStr;
+
 use super::load::{Load, Node, Sort, Topic};
 use crate::api::cluster::{RoleBody, StateBody};
 use crate::cli::columns::{self, cell};
@@ -52,7 +55,11 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
 
     let health = health::with_notices(&load.now.cluster);
     let style = if health.status == Severity::Critical { REVERSE } else { "" };
-    lines.extend(health::lines(&health).flat_map(|line| wrapped(&line, width)).map(|line| styled(style, &line, width)));
+    // Findings name flags, which must not be split at their hyphens.
+    let wrapping = Options::new(width).word_splitter(WordSplitter::NoHyphenation);
+    for text in health::lines(&health) {
+        lines.extend(textwrap::wrap(&text, &wrapping).iter().map(|line| styled(style, line, width)));
+    }
     lines.push(String::new());
 
     let topics = load.topics(view.sort);
@@ -117,18 +124,6 @@ fn summary(load: &Load) -> [String; 2] {
     ]
 }
 
-/// Breaks a text into lines, between words.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < width => line.extend([" ", word]),
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
-}
-
 fn node_rows(nodes: &[Node]) -> Vec<[String; 8]> {
     let row = |node: &Node| {
         [
@@ -169,8 +164,14 @@ fn rate(rate: Option<f64>) -> String {
 
 /// Cuts a line to the width of the screen. A line in reverse video is also padded to that width.
 fn styled(style: &str, line: &str, width: usize) -> String {
-    let cut: String = line.chars().take(width).collect();
-    if style == REVERSE { format!("{style}{cut:width$}") } else { format!("{style}{cut}") }
+    let mut line = line.to_owned();
+    while line.width() > width {
+        line.pop();
+    }
+    if style == REVERSE {
+        line = columns::padded(&line, width);
+    }
+    format!("{style}{line}")
 }
 
 #[cfg(test)]
@@ -233,6 +234,12 @@ mod tests {
         let lines = screen(Some(&load()), &view, (80, 20));
         assert!(lines.iter().any(|line| plain(line).ends_with("  b")));
         assert!(!lines.iter().any(|line| plain(line).ends_with("  a")));
+    }
+
+    #[test]
+    fn a_line_is_cut_and_padded_by_its_width_on_the_screen() {
+        assert_eq!(styled("", "订单订单", 5), "订单");
+        assert_eq!(styled(REVERSE, "订单订单", 5), format!("{REVERSE}订单 "));
     }
 
     #[test]
