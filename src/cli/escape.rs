@@ -20,9 +20,7 @@ pub(super) fn single_line(text: &str) -> String {
 
 /// Quotes a text for a command line that the user may paste.
 pub(super) fn shell_word(text: &str) -> String {
-    let is_plain =
-        !text.is_empty() && text.chars().all(|letter| letter.is_alphanumeric() || "/._-:,=@+".contains(letter));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    shlex::Quoter::new().allow_nul(true).quote(text).expect("only NUL can be refused").into_owned()
 }
 
 /// Control characters (C0, DEL and C1) other than line feed and tab, and those that change the direction of the text after them.
@@ -48,6 +46,16 @@ fn escape_where(text: &str, applies: fn(char) -> bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_reads_a_quoted_word_as_its_text() {
+        for text in ["", "a b", "it's", "$(id) `id` $HOME", "\"a\" 'b' \\ !c", "~/*;#", "订单"] {
+            let script = format!("printf '[%s]' {}", shell_word(text));
+            let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("a shell");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("[{text}]"));
+        }
+        assert_eq!(shell_word("/var/lib/repl-data_1.0"), "/var/lib/repl-data_1.0");
+    }
 
     #[test]
     fn escaped_json_has_the_same_value() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
@@ -244,12 +245,7 @@ impl KeyScope {
 
 /// Returns the first `len_bytes` of the SHA-256 of the joined lines, in hexadecimal.
 fn hex_hash(lines: &[&str], len_bytes: usize) -> Box<str> {
-    let mut hex = String::with_capacity(2 * len_bytes);
-    for byte in Sha256::digest(lines.join("\n")).iter().take(len_bytes) {
-        // Writing to a `String` can't fail.
-        let _ = write!(hex, "{byte:02x}");
-    }
-    hex.into()
+    HEXLOWER.encode(Sha256::digest(lines.join("\n")).split_at(len_bytes).0).into()
 }
 
 /// Shows whether two messages with the same idempotency key are equal: 128 bits of SHA-256 over their content. A
@@ -442,7 +438,7 @@ fn write_json_string(text: &str, out: &mut String) {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use axum::http::request::Parts;
+use data_encoding::HEXLOWER;
 
 use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
@@ -20,7 +21,7 @@ pub(super) fn generate(key: Option<&TokenKey>) -> Result<String, Problem> {
     let mut bytes = vec![0_u8; RANDOM_BYTES];
     getrandom::fill(&mut bytes).map_err(|error| Problem::internal(&error))?;
     bytes.extend(key.into_iter().flat_map(|key| key.id().to_be_bytes()));
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(HEXLOWER.encode(&bytes))
 }
 
 /// Looks up the ticket with this text, and returns its identity and permissions.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use thiserror::Error;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
@@ -270,7 +271,7 @@ pub(super) async fn wait_for_disk_space(dir: &Path, space: &DiskSpace) {
 /// Returns the download path in `dir` for this snapshot, and deletes the files of other snapshots.
 pub(super) async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
-    let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let name = HEXLOWER.encode(&offer.digest[..16]);
     remove_downloads(dir, |file| file.file_prefix() != Some(name.as_ref())).await?;
     Ok(dir.join(name))
 }
