@@ -274,14 +274,6 @@ pub(super) async fn publish(
 ) -> anyhow::Result<Vec<Value>> {
     let lines: Vec<_> = batch.iter().map(|(_, text)| text.as_str()).collect();
     client.send_batch(route, &lines, atomic).await.map_err(|mut error| {
-        let is_to_many = route == MANY_TOPICS_ROUTE;
-        if is_to_many && matches!(&error, ClientError::Problem { code, .. } if code == "route-not-found") {
-            let server = client.server();
-            return anyhow!(
-                "{server} is too old to publish to many topics at once: upgrade its cluster, or name a TOPIC"
-            );
-        }
-
         // A proxy's rejection names no line. But `send_batch` shrinks a rejected non-atomic batch until only the first
         // line is left, so that line is the one to report.
         let first = if error.is_foreign() && atomic == Atomic::No { batch.first() } else { None };
@@ -290,7 +282,7 @@ pub(super) async fn publish(
         invalid::advise_on_plain_json(&mut error, text);
 
         let topic = match topic_of(text) {
-            Some(topic) if is_to_many => format!(" to {topic}"),
+            Some(topic) if route == MANY_TOPICS_ROUTE => format!(" to {topic}"),
             _ => String::new(),
         };
         anyhow!(error).context(refused(*number) + &topic)

@@ -51,6 +51,18 @@ async fn pub_with_skip_invalid_still_fails_on_a_missing_topic_or_utf_16_input() 
 }
 
 #[tokio::test]
+async fn pub_to_many_topics_names_a_wrong_path() {
+    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    let file = cluster.path("input");
+    fs::write(&file, r#"{"topic":"news","value":1}"#).expect("written");
+    let mut command = repl(&format!("{}/stray", cluster.url(0)), &["pub", "--jsonl", "--file"]);
+    command.arg(file);
+    let output = run_command(command).await;
+    let error = String::from_utf8(output.stderr).expect("UTF-8");
+    assert!(!output.status.success() && error.contains("no route for `/stray/messages`"), "{error}");
+}
+
+#[tokio::test]
 async fn sub_and_presence_follow_exit_when_their_stdout_pipe_closes_even_on_an_idle_topic() {
     let cluster = Cluster::with(1, &["--auto-create", "--presence", "a"]).await;
     cluster.client.publish(cluster.url(0), "a", json!(1)).await;
