@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::ClusterBody;
-use super::if_readable;
 use super::topics::TopicBody;
 use crate::health::{Counters, Event, Load, Point};
 
@@ -22,9 +21,8 @@ pub(crate) struct Sample {
     #[serde(skip_deserializing)]
     pub(crate) now: u64,
     pub(crate) node: Counters,
-    /// The combined load of all nodes. The oldest releases don't report it.
-    #[serde(default, deserialize_with = "if_readable")]
-    pub(crate) load: Option<Load>,
+    /// The combined load of all nodes.
+    pub(crate) load: Load,
     #[serde(skip_deserializing)]
     pub(crate) node_loads: BTreeMap<u64, Load>,
     #[serde(skip_deserializing)]

@@ -1,20 +1,17 @@
 //! The health report in a `/cluster` response, for the commands that show it.
 
 use super::output::pluralize;
-use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
-use crate::domain::{ClockOffset, NodeId, majority};
-use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
+use crate::api::cluster::ClusterBody;
+use crate::health::{Finding, Health};
 
-/// The cluster's health, with only the findings that need attention.
-pub(super) fn of(cluster: &ClusterBody) -> Health {
-    let mut health = with_notices(cluster);
+/// What is shown in place of a health report in a form that this release doesn't know.
+pub(super) const UNREADABLE: &str = "The node's health report can't be read. Use the node's release of this command.";
+
+/// The cluster's health, with only the findings that need attention. `None` if it is [unreadable](UNREADABLE).
+pub(super) fn of(cluster: &ClusterBody) -> Option<Health> {
+    let mut health = cluster.health.clone()?;
     health.findings.retain(Finding::needs_attention);
-    health
-}
-
-/// The health that the node reports. Older versions report none, so it is computed here from the node list.
-pub(super) fn with_notices(cluster: &ClusterBody) -> Health {
-    cluster.health.clone().unwrap_or_else(|| Health::of(&observations(cluster)))
+    Some(health)
 }
 
 /// The cluster in one line.
@@ -29,26 +26,10 @@ pub(super) fn headline(cluster: &ClusterBody) -> String {
 }
 
 /// The summary, and a line for each finding (detected problem).
-pub(super) fn lines(health: &Health) -> impl Iterator<Item = String> {
-    [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line))
-}
-
-/// The input of the health checks.
-fn observations(cluster: &ClusterBody) -> Observations {
-    let node = |node: &NodeBody| ObservedNode {
-        is_voter: node.is_voter(),
-        is_draining: node.state == StateBody::Draining,
-        down_reason: (!node.responds()).then_some(DownReason::Down),
-        clock_offset: node.clock_offset_ms.map(ClockOffset::from_millis),
-        ..ObservedNode::healthy(NodeId::new(node.id), node.client_url.clone())
-    };
-    let has_majority = cluster.voters_up() >= majority(cluster.voters().count());
-    Observations {
-        node: NodeId::new(cluster.node),
-        leader: cluster.leader.map(NodeId::new),
-        writable: cluster.leader.is_some() && has_majority,
-        is_starting_in_working_cluster: false,
-        nodes: cluster.nodes.iter().map(node).collect(),
+pub(super) fn lines(cluster: &ClusterBody) -> Vec<String> {
+    match &cluster.health {
+        Some(health) => [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line)).collect(),
+        None => vec![UNREADABLE.to_owned()],
     }
 }
 
@@ -57,8 +38,11 @@ pub(super) mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::api::cluster::{NodeBody, StateBody};
+    use crate::domain::{NodeId, majority};
+    use crate::health::{DownReason, Observations, ObservedNode};
 
-    /// A cluster with nodes of these roles and states, as node 1 of the oldest release describes it.
+    /// A cluster with nodes of these roles and states, as node 1 describes it.
     pub(in crate::cli) fn cluster(leader: Option<u64>, nodes: &[(&str, &str)]) -> ClusterBody {
         let node = |(id, &(role, state)): (u64, &(&str, &str))| {
             let is_up = state == "up";
@@ -69,7 +53,26 @@ pub(super) mod tests {
             })
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
-        from_value(json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "nodes": nodes }))
-            .expect("a cluster")
+        let cluster = json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "nodes": nodes });
+        let cluster = from_value(cluster).expect("a cluster");
+        ClusterBody { health: Some(report(&cluster)), ..cluster }
+    }
+
+    /// The health that a node would report for these nodes.
+    pub(in crate::cli) fn report(cluster: &ClusterBody) -> Health {
+        let node = |node: &NodeBody| ObservedNode {
+            is_voter: node.is_voter(),
+            is_draining: node.state == StateBody::Draining,
+            down_reason: (!node.responds()).then_some(DownReason::Down),
+            ..ObservedNode::healthy(NodeId::new(node.id), node.client_url.clone())
+        };
+        let has_majority = cluster.voters_up() >= majority(cluster.voters().count());
+        Health::of(&Observations {
+            node: NodeId::new(cluster.node),
+            leader: cluster.leader.map(NodeId::new),
+            writable: cluster.leader.is_some() && has_majority,
+            is_starting_in_working_cluster: false,
+            nodes: cluster.nodes.iter().map(node).collect(),
+        })
     }
 }

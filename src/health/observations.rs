@@ -57,6 +57,7 @@ pub(crate) struct ObservedNode {
 
 impl ObservedNode {
     /// A voter with nothing wrong.
+    #[cfg(test)]
     pub(crate) fn healthy(id: NodeId, url: String) -> Self {
         Self {
             id,

@@ -55,7 +55,7 @@ fn summary(cluster: &ClusterBody) -> String {
     {
         lines.push(format.to_string());
     }
-    lines.extend(health::lines(&health::with_notices(cluster)));
+    lines.extend(health::lines(cluster));
     if cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down) {
         lines.push("The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned());
     }
@@ -188,7 +188,7 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
         newer["health"] = json!({ "status": "degraded" });
         let newer = serde_json::from_value(newer).expect("a cluster");
         assert_eq!(rows(&newer)[2][..3], ["2", "witness", "paused"]);
-        assert!(summary(&newer).starts_with("cluster c, term 3: 1 of 2 voters are up\n"));
+        assert_eq!(summary(&newer), format!("cluster c, term 3: 1 of 2 voters are up\n{}\n", health::UNREADABLE));
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl Sample {
             topic_count: counts.topics,
             now: Timestamp::now().as_millis(),
             node: Counters { uptime_ms: time_ms, ..app.metrics.counters(&counts) },
-            load: Some(load),
+            load,
             node_loads,
             history: History::since(&app.node, history_since),
         }

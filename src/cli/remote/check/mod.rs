@@ -199,7 +199,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
 
     let measured =
         Measured { cluster: cluster.map(verdict::measure), certificate_days: certificates::days(&presented, now) };
-    Ok(Report { health: cluster.map(health::of), findings, measured: Some(measured), thresholds })
+    Ok(Report { health: cluster.and_then(health::of), findings, measured: Some(measured), thresholds })
 }
 
 /// The finding for a server that is not ready. `None` if the findings on the cluster already cover it.
@@ -213,7 +213,8 @@ fn check_error(
     match error {
         error if error.tls_fault() == Some(TlsFault::Expired) => Some(certificates::expired(server)),
         ClientError::Problem { .. } => cluster
-            .is_none_or(|cluster| !health::of(cluster).reports_outage())
+            .and_then(health::of)
+            .is_none_or(|health| !health.reports_outage())
             .then(|| Finding::new(level, format!("{server} is not ready: {error}"))),
         _ if cluster.is_some_and(|cluster| verdict::reports_down(cluster, thresholds, &server.to_string())) => None,
         ClientError::Timeout(_) => Some(Finding::new(level, format!("{error} from {server}"))),

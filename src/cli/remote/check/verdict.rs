@@ -65,7 +65,9 @@ pub(super) struct Thresholds {
 
 /// The findings of a response of `/cluster`.
 pub(super) fn check_cluster(cluster: &ClusterBody, thresholds: &Thresholds) -> Vec<Finding> {
-    let health = health::of(cluster);
+    let Some(health) = health::of(cluster) else {
+        return vec![Finding::new(Level::Unknown, health::UNREADABLE.to_owned())];
+    };
     let down = cluster.down().count() as u64;
     let lagging = |node: &NodeBody| {
         let lag = node.lag?;
@@ -96,9 +98,9 @@ pub(super) fn check_cluster(cluster: &ClusterBody, thresholds: &Thresholds) -> V
 
 /// Whether the findings on the cluster already report that the node with this URL is down.
 pub(super) fn reports_down(cluster: &ClusterBody, thresholds: &Thresholds, url: &str) -> bool {
+    let Some(health) = health::of(cluster) else { return false };
     let is_reported = level(cluster.down().count() as u64, thresholds.down_warning, thresholds.down_critical).is_some();
-    let lacks_majority = health::of(cluster).has(FindingCode::NoQuorum);
-    (is_reported || lacks_majority) && cluster.down().any(|node| node.client_url == url)
+    (is_reported || health.has(FindingCode::NoQuorum)) && cluster.down().any(|node| node.client_url == url)
 }
 
 /// Whether the response has the fields that only operators (`admin` tokens) get.
@@ -169,7 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn warning_thresholds_also_apply_to_a_node_that_sends_no_health_report() {
+    fn an_unreadable_health_report_is_not_taken_for_health() {
+        let cluster = ClusterBody { health: None, ..cluster(Some(1), &[("leader", "up", 0)]) };
+        let levels: Vec<_> = check_cluster(&cluster, &Thresholds::default()).iter().map(|found| found.level).collect();
+        assert_eq!(levels, [Level::Unknown]);
+    }
+
+    #[test]
+    fn thresholds_decide_the_level_of_each_finding() {
         let up = ("follower", "up", 0);
         check(Some(1), &[("leader", "up", 0), up, ("follower", "up", 9)], &[]);
         check(Some(1), &[("leader", "up", 0), up, ("learner", "draining", 0)], &[]);

@@ -215,6 +215,7 @@ impl Load {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::cli::health;
 
     /// A cluster of two nodes, of which the second is down, with `messages` in topic `a`.
     fn sample(source: u64, seconds: u64, messages: u64) -> Sample {
@@ -238,8 +239,11 @@ pub(super) mod tests {
             "topics": [topic("a", messages, 10 * messages, 1), topic("b", 5, 1_000_000, 2)],
             "topicCount": 2,
             "node": { "position": messages + 5, "deliveries": 3 * messages, "streams": 3 },
+            "load": { "deliveries": 450.0, "streams": 5 },
         });
-        serde_json::from_value(sample).expect("a sample of the oldest release")
+        let mut sample: Sample = serde_json::from_value(sample).expect("a sample");
+        sample.cluster.health = Some(health::tests::report(&sample.cluster));
+        sample
     }
 
     pub(in crate::cli::remote::top) fn load() -> Load {

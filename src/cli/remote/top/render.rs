@@ -53,11 +53,11 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
     }
     lines.extend(others.map(|line| styled("", &line, width)));
 
-    let health = health::with_notices(&load.now.cluster);
-    let style = if health.status == Severity::Critical { REVERSE } else { "" };
+    let is_critical = load.now.cluster.health.as_ref().is_some_and(|health| health.status == Severity::Critical);
+    let style = if is_critical { REVERSE } else { "" };
     // Findings name flags, which must not be split at their hyphens.
     let wrapping = Options::new(width).word_splitter(WordSplitter::NoHyphenation);
-    for text in health::lines(&health) {
+    for text in health::lines(&load.now.cluster) {
         lines.extend(textwrap::wrap(&text, &wrapping).iter().map(|line| styled(style, line, width)));
     }
     lines.push(String::new());
@@ -102,25 +102,22 @@ fn help(load: &Load, sort: Sort) -> String {
 pub(super) fn text(load: &Load, sort: Sort, topics_max: usize) -> String {
     let topics: Vec<Topic> = load.topics(sort).into_iter().take(topics_max).collect();
     format!(
-        "{}\n\n{}{}\n{}",
+        "{}\n\n{}{}\n\n{}",
         summary(load).join("\n"),
         columns::table(&node_rows(&load.nodes())),
-        health::lines(&health::with_notices(&load.now.cluster)).map(|line| line + "\n").collect::<String>(),
+        health::lines(&load.now.cluster).join("\n"),
         columns::table(&topic_rows(&topics))
     )
 }
 
 fn summary(load: &Load) -> [String; 2] {
     let now = &load.now;
-    let (nodes, deliveries, streams) = match &now.load {
-        Some(total) => ("all nodes".to_owned(), Some(total.deliveries), total.streams),
-        None => (format!("node {}", now.cluster.node), load.deliveries_per_second(), now.node.streams),
-    };
     let messages = rate(load.messages_per_second());
-    let deliveries = rate(deliveries);
+    let deliveries = rate(Some(now.load.deliveries));
+    let streams = now.load.streams;
     [
         health::headline(&now.cluster),
-        format!("{messages} messages/s; {nodes}: {deliveries} deliveries/s, {streams} streams"),
+        format!("{messages} messages/s; all nodes: {deliveries} deliveries/s, {streams} streams"),
     ]
 }
 
@@ -190,7 +187,7 @@ mod tests {
         let expected = [
             "repl top  http://a:1",
             "cluster c, term 3: 1 of 2 voters are up",
-            "100 messages/s; node 1: 300 deliveries/s, 3 streams",
+            "100 messages/s; all nodes: 450 deliveries/s, 5 streams",
             "",
             "NODE  ROLE      STATE           LAG  LOAD  CONNECTIONS  MSGS/S  CLIENTS",
             "1     leader    up              0    25 %  7            100     http://a:1",
