@@ -18,8 +18,8 @@ pub(crate) struct TransferBody {
     pub(crate) to: Option<NodeId>,
 }
 
-/// The response to a request to rebalance streams. Older nodes send no body.
-#[derive(Debug, Default, Deserialize, Serialize)]
+/// The response to a request to rebalance streams.
+#[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RebalanceBody {
     pub(crate) nodes: Vec<RebalancedNode>,
 }

@@ -90,8 +90,8 @@ pub(super) struct ResponseBody {
 pub(super) struct BackupReport {
     /// The number of messages that the backup lacks, because the store is damaged.
     pub(super) missing_messages: u64,
-    /// Whether the node had caught up with a leader. `None` if its release is too old to report that.
-    pub(super) is_recent: Option<bool>,
+    /// Whether the node had caught up with a leader.
+    pub(super) is_recent: bool,
 }
 
 impl ResponseBody {
@@ -146,7 +146,7 @@ impl Admin {
             let header = |name| response.headers().get(name)?.to_str().ok();
             let report = BackupReport {
                 missing_messages: header(MISSING_MESSAGES).and_then(|count| count.parse().ok()).unwrap_or(0),
-                is_recent: header(RECENT).map(|recent| recent == "true"),
+                is_recent: header(RECENT) == Some("true"),
             };
 
             progress.describe(SAVING);

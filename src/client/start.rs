@@ -28,8 +28,8 @@ pub(crate) struct Start {
     ago: Duration,
     /// How many messages from before the start to deliver for each topic.
     tail: Option<u64>,
-    /// How much earlier than the start a request begins. It becomes zero if a node is older than 0.5.0: such a node
-    /// doesn't send its time, so the extra messages couldn't be skipped.
+    /// How much earlier than the start a request begins. It becomes zero if a gateway hides the `Repl-Time`
+    /// header, since the extra messages then couldn't be skipped.
     margin: Duration,
     /// The estimated start in cluster time. It is never too late, and too early by at most the return trip of a response.
     time: Option<Timestamp>,
@@ -106,7 +106,7 @@ impl Start {
             // A request that was slower than the margin may have missed the first messages.
             self.requested_at.elapsed() < self.margin
         } else {
-            // The node doesn't send its time, so the request is repeated once, without a margin.
+            // The response has no time, so the request is repeated once, without a margin.
             let had_margin = !self.margin.is_zero();
             self.margin = Duration::ZERO;
             !had_margin

@@ -69,7 +69,7 @@ impl Stream {
         }
     }
 
-    /// The cluster time at which the node responded. Nodes before 0.5.0 don't send it.
+    /// The cluster time at which the node responded. A gateway may hide the header.
     pub(super) fn cluster_time(&self) -> Option<Timestamp> {
         self.response.headers().get("repl-time")?.to_str().ok()?.parse().ok()
     }

@@ -211,17 +211,11 @@ fn warn_of(BackupReport { missing_messages, is_recent }: BackupReport) {
     }
 }
 
-fn age_warning(is_recent: Option<bool>) -> Option<&'static str> {
-    match is_recent {
-        Some(true) => None,
-        Some(false) => Some(
-            "the node reaches no leader, so this backup may be out of date: it may lack acknowledged messages, and have deleted \
-             ones",
-        ),
-        None => Some(
-            "the node runs an older release, which doesn't wait until it has caught up: this backup may be out of date",
-        ),
-    }
+fn age_warning(is_recent: bool) -> Option<&'static str> {
+    (!is_recent).then_some(
+        "the node reaches no leader, so this backup may be out of date: it may lack acknowledged messages, and have deleted \
+         ones",
+    )
 }
 
 /// The JSON output for a backup. `entry` is the last applied Raft index.

@@ -47,7 +47,7 @@ impl NewBackup {
 
         // Times are compared first, since the file may be from another cluster, whose entry numbers are unrelated.
         let is_newer = (old.time, old.entry) > (new.time, new.entry);
-        if is_newer && if_newer == IfNewer::Keep && self.report.is_recent == Some(false) {
+        if is_newer && if_newer == IfNewer::Keep && !self.report.is_recent {
             bail!("it is newer than this backup, so it is not replaced: choose another name, or use --force-stale");
         }
 

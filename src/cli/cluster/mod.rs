@@ -105,7 +105,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             (json!({ "leader": leader }), text)
         }
         ("rebalance", _) => {
-            let body: RebalanceBody = admin.post("/cluster/rebalance", &json!({}))?.read().unwrap_or_default();
+            let body: RebalanceBody = admin.post("/cluster/rebalance", &json!({}))?.read()?;
             (json!(body), table::rebalancing(&body))
         }
         ("upgrade-format", _) => {

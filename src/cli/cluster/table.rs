@@ -133,9 +133,6 @@ pub(super) fn rebalancing(RebalanceBody { nodes }: &RebalanceBody) -> String {
         }
     };
     match nodes.iter().map(line).collect::<String>() {
-        _ if nodes.is_empty() => {
-            "nodes with a surplus of streams are moving it; see `repl cluster status`\n".to_owned()
-        }
         lines if lines.is_empty() => {
             "no streams are moved: each node has about its share, or its surplus is already moving or can't move\n"
                 .to_owned()

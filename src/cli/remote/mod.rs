@@ -91,7 +91,7 @@ fn with_common_options(command: Command, codes: &str) -> Command {
     let context = option("context", "NAME", help).conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
                 [default: 30s, but no retries if no server responds when the command starts]";
-    let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(config::duration);
+    let retry_timeout = option("retry-timeout", "TIME", help).value_parser(config::duration);
     command.args([server_argument(), context, token_file_argument(), ca_file_argument(), retry_timeout].map(global))
 }
 

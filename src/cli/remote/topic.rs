@@ -9,7 +9,7 @@ use crate::api::topics::{BulkResult, NewTopic, SettingsPatch, TopicBody, TopicPa
 use crate::cli::arguments::{command_group, option};
 use crate::cli::report::notice;
 use crate::cli::{columns, output};
-use crate::client::{Client, ClientError, Idempotent, Method};
+use crate::client::{Client, Idempotent, Method};
 
 pub(super) fn command() -> Command {
     let name = || Arg::new("name").value_name("TOPIC").required(true).help("Name of the topic");
@@ -136,15 +136,8 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
 
 /// A page of topics, with the subscribers of all nodes if the server can count them.
 async fn page(query: &[(&str, String)], client: &Client) -> anyhow::Result<TopicPage<Value>> {
-    let get = async |count: &[(&str, &str)]| {
-        client.fetch(Method::GET, "/topics", Idempotent::YES, |request| request.query(query).query(count)).await
-    };
-    let page = match get(&[("count", "cluster")]).await {
-        // An older node doesn't know the parameter.
-        Err(ClientError::Problem { status, .. }) if status.as_u16() == 400 => get(&[]).await,
-        page => page,
-    };
-    Ok(page?.0)
+    let query = [query, &[("count", "cluster".to_owned())]].concat();
+    Ok(client.fetch(Method::GET, "/topics", Idempotent::YES, |request| request.query(&query)).await?.0)
 }
 
 /// Counts a topic's subscribers on all nodes. Only the list of topics has that count, so this lists the topics that

@@ -168,9 +168,8 @@ async fn streaming_commands_retry_until_the_retry_timeout() {
 
     let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = unresponsive.local_addr().expect("an address").to_string();
-    // `--patience`, the former name of `--retry-timeout`, still works.
     for args in [&["sub", "a"][..], &["top"], &["presence", "a", "--follow"]] {
-        assert_eq!(run(repl(&address, &[args, &["--patience", "100ms"]].concat())).await.0, Some(7), "{args:?}");
+        assert_eq!(run(repl(&address, &[args, &["--retry-timeout", "100ms"]].concat())).await.0, Some(7), "{args:?}");
     }
 }
 
