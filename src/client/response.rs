@@ -16,18 +16,6 @@ const SUCCESS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How much of an error response is read. A node's largest error is smaller.
 const ERROR_BYTES_MAX: usize = 256 * 1024;
 
-/// The error codes of docs/reference/problems.md. An error without a `type` field counts as the broker's if it has one
-/// of these codes, because mock brokers in tests may omit `type`.
-const PROBLEM_CODES: &str = "\
-    body-timeout busy creation-rate forbidden foreign-cursor head-too-large host-not-allowed incomplete-body \
-    internal invalid-body invalid-cursor invalid-key invalid-pattern invalid-query invalid-request invalid-token \
-    invalid-topic-name invalid-user key-forgotten key-reused last-voter malformed-json method-not-allowed no-leader \
-    node-not-found node-unreachable not-caught-up not-ready not-upgraded not-voter origin-not-allowed \
-    outcome-unknown policies-full policy-declared policy-not-found presence-off publish-rate quorum-at-risk \
-    revocation-not-found revocations-full route-not-found stopping storage-full subject-tickets-full tickets-full \
-    tls-required too-large topic-ended topic-exists topic-not-found topics-full unauthenticated \
-    unsupported-media-type url-too-long voters-full writer-seq-reused quota-exceeded";
-
 /// Reads the JSON object of a success, or null after a 204.
 pub(super) async fn read(server: &Server, response: Response) -> Result<Value, ClientError> {
     match response.status() {
@@ -96,8 +84,7 @@ pub(super) fn has_broker_type(body: &Value) -> bool {
 fn broker_problem(body: &Value) -> Option<(String, String, Option<usize>)> {
     let text = |name: &str| body.get(name).and_then(Value::as_str);
     let code = text("code")?;
-    let is_from_test_double = body.get("type").is_none() && is_known(code);
-    if !has_broker_type(body) && !is_from_test_double {
+    if !has_broker_type(body) {
         return None;
     }
 
@@ -107,22 +94,4 @@ fn broker_problem(body: &Value) -> Option<(String, String, Option<usize>)> {
     let title = text("title").unwrap_or("The request failed");
     let detail = text("detail").unwrap_or_default().trim_start_matches(&location);
     Some((code.to_owned(), format!("{title}. {detail}").trim_end().to_owned(), line))
-}
-
-fn is_known(code: &str) -> bool {
-    PROBLEM_CODES.split(' ').any(|known| known == code)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_client_knows_every_documented_error_code() {
-        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/problems.md");
-        let manual = std::fs::read_to_string(manual).expect("the manual");
-        for code in manual.lines().filter_map(|line| line.strip_prefix("## ")) {
-            assert!(is_known(code), "{code}");
-        }
-    }
 }
