@@ -1,4 +1,5 @@
-//! This build reads all data that released builds wrote. There is a folder for each released commit, with
+//! This build reads all data that released builds wrote. [`old_rules`] has logs of older data formats, and state other
+//! than messages. Beside it, there is a folder for each released commit, with
 //!
 //! - `node.tar.gz`, the data directory of a node that was killed while it wrote: a checkpoint, and a log that goes further;
 //! - `backup.repl`, taken from that node by `repl backup save`;
@@ -11,21 +12,23 @@
 //! 8a4598d2 and a54dd2e7 added nothing to that.
 
 mod api;
+mod old_rules;
+mod recorded;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::{env, fs, io};
+use std::{env, fs};
 
-use flate2::read::GzDecoder;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use self::recorded::{check_contains, position, read_json, unpack};
 use crate::support::cluster::{Client, Cluster, hub, with_timeout};
 use crate::support::repository::root;
 
-const RELEASED: [&str; 9] =
-    ["b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2", "a54dd2e7"];
+const RELEASED: [&str; 10] = [
+    "b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2", "a54dd2e7", "f8877eae",
+];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
@@ -37,9 +40,7 @@ async fn the_data_directory_of_a_released_build_opens_without_data_loss() {
         let (expected, key) = (expected(commit), hub::KeyFile::new());
         let mut cluster = Cluster::without_nodes(&arguments(&expected, &key));
         let node = prepare(&mut cluster);
-        let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(file(commit, "node.tar.gz")).arg("-C").arg(cluster.path(""));
-        assert!(tar.status().expect("tar is installed").success());
+        unpack(&file(commit, "node.tar.gz"), &cluster.path(""));
         fs::rename(cluster.path("node"), cluster.nodes[node].data_dir()).expect("moved");
         cluster.nodes[node].start().await;
         check(commit, &expected, &served(&cluster.client, cluster.url(node), &expected).await);
@@ -72,9 +73,7 @@ fn prepare(cluster: &mut Cluster) -> usize {
 }
 
 fn expected(commit: &str) -> Value {
-    let compressed = fs::read(file(commit, "expected.json.gz")).expect("a file");
-    let text = io::read_to_string(GzDecoder::new(&compressed[..])).expect("gzip");
-    let mut expected: Value = serde_json::from_str(&text).expect("JSON");
+    let mut expected: Value = read_json(&file(commit, "expected.json.gz"));
     for list in ["policies", "updates"] {
         expected.as_object_mut().expect("an object").entry(list).or_insert(json!([]));
     }
@@ -137,31 +136,12 @@ fn check(commit: &str, expected: &Value, served: &Value) {
     }
 }
 
-/// Asserts that two values are equal, except that objects may have gained fields.
-fn check_contains(path: &str, expected: &Value, found: &Value) {
-    match (expected, found) {
-        (Value::Object(expected), Value::Object(found)) => {
-            for (name, expected) in expected {
-                let found = found.get(name).unwrap_or_else(|| panic!("{path}/{name} is missing"));
-                check_contains(&format!("{path}/{name}"), expected, found);
-            }
-        }
-        (Value::Array(expected), Value::Array(found)) => {
-            assert_eq!(found.len(), expected.len(), "the length of {path}");
-            for (at, (expected, found)) in expected.iter().zip(found).enumerate() {
-                check_contains(&format!("{path}/{at}"), expected, found);
-            }
-        }
-        _ => assert_eq!(found, expected, "{path}"),
-    }
-}
-
-/// Strips what holds the epoch, since a restored cluster has a new one: the first part of a message's id
-/// (`<epoch>-<position>`), and the ids that the hub gave to updates.
+/// Strips what holds the epoch, since a restored cluster has a new one: the first part of a message's id, and the ids
+/// that the hub gave to updates.
 fn without_epoch(mut contents: Value) -> Value {
     for messages in contents["messages"].as_object_mut().expect("an object").values_mut() {
         for message in messages.as_array_mut().expect("a list") {
-            message["id"] = message["id"].as_str().and_then(|id| id.rsplit('-').next()).expect("an id").into();
+            message["id"] = position(&message["id"]);
         }
     }
     for update in contents["updates"].as_array_mut().expect("a list") {
