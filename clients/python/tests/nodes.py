@@ -119,3 +119,8 @@ def _reserve(port):
         lock.bind(f"\0repl-test-port-{port}")
         lock.detach()
     socket.create_server(("127.0.0.1", port)).close()
+
+
+def problem(code, **members):
+    """A node's problem document, for a mock to send."""
+    return {"type": f"urn:repl:problem:{code}", "code": code, **members}

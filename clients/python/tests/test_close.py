@@ -13,7 +13,7 @@ import httpx
 import pytest
 from adapters import Blocking, take_until
 from links import link
-from nodes import WAIT, sockets, until
+from nodes import WAIT, problem, sockets, until
 from repl_broker import AsyncClient, Client, Ready, ReplError
 
 # In seconds. A subscription that is not woken outlasts the test.
@@ -116,7 +116,7 @@ def finish(result):
 @pytest.mark.parametrize(("kind", "http"), [(Client, httpx.Client), (AsyncClient, httpx.AsyncClient)])
 def test_close_wakes_publishes_that_wait_to_retry(kind, http, caplog):
     caplog.set_level(logging.INFO)
-    limited = httpx.Response(429, headers={"Retry-After": str(ENDLESS)}, json={"code": "publish-rate"})
+    limited = httpx.Response(429, headers={"Retry-After": str(ENDLESS)}, json=problem("publish-rate"))
     client = kind("http://broker.invalid", http=lambda: http(transport=httpx.MockTransport(lambda _: limited)))
     codes = [in_thread(lambda: client.publish("news", 1)) for _ in range(2)]
     until(lambda: "retrying" in caplog.text)
@@ -164,6 +164,15 @@ def test_close_ends_a_connection_that_waits_for_a_response(quiet_node, topic, ki
         finish(client.close() if kind is Client else client.aclose())
         assert code.result(WAIT) == "closed"
         until(is_disconnected.is_set)
+
+
+@pytest.mark.parametrize("close_http", [True, False])
+@pytest.mark.parametrize(("kind", "http_kind"), [(Client, httpx.Client), (AsyncClient, httpx.AsyncClient)])
+def test_close_http_decides_whether_the_applications_http_client_is_closed(kind, http_kind, close_http):
+    http = http_kind(verify=False)
+    client = kind("http://broker.invalid", http=http, close_http=close_http)
+    finish(client.close() if kind is Client else client.aclose())
+    assert http.is_closed == close_http
 
 
 def test_close_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):

@@ -38,6 +38,7 @@ def test_a_case_of_all_clients(client, node, topic, case):
     text = b"".join(reply.body).decode()
     assert reply.status == case.get("status", 200)
     if reply.status != 200:
+        assert reply.headers == {"Content-Type": "application/problem+json"}
         assert json.loads(text)["status"] == reply.status
         return
 

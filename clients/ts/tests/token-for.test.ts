@@ -25,6 +25,13 @@ async function start() {
   return {client, requests, backend: writer(node)}
 }
 
+test('it takes precedence over `token`', async () => {
+  const {url} = await startNodeWithAuth()
+  const client = createClient({url, token: 'invalid', tokenFor: ({publish}) => sign({publish})})
+  onTestFinished(client.close)
+  expect(await client.publish('news', 1)).toMatchObject({seq: 1})
+})
+
 test('topics that are opened together share a fetch, and closed ones drop out', async () => {
   const {client, requests} = await start()
   const documents = ['doc:1', 'doc:2'].map((topic) => client.subscribe(topic))
