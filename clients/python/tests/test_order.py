@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 from adapters import PATIENT, Blocking
-from nodes import forward
+from nodes import forward, problem
 from repl_broker import AsyncClient, Client, NewMessage, RefusedError, ReplError, UnavailableError
 
 
@@ -139,7 +139,7 @@ def test_a_call_that_may_not_create_its_topic_yet_fails_no_other_of_its_batch(no
     def limit(request):
         if b":new" not in request.content:
             return forward(request)
-        return httpx.Response(429, headers={"Retry-After": "86400"}, json={"code": "creation-rate", "topic": "new"})
+        return httpx.Response(429, headers={"Retry-After": "86400"}, json=problem("creation-rate", topic="new"))
 
     names = ["old", "old", "old", "new", "old"]
     calls = [[(topic, n), (f"{topic}:{name}", n)] for n, name in enumerate(names)]

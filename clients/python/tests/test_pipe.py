@@ -77,8 +77,7 @@ def test_a_case_of_all_writers(connect, node_with_limit, topic, caplog, case):
     elif case["outcome"] == "whole":
         assert pipe() == PipeResult(stopped=False)
     else:
-        result = pipe()
-        assert (result, result.reason) == (PipeResult(stopped=True), case["outcome"])
+        assert pipe() == PipeResult(stopped=True, reason=case["outcome"]) != PipeResult(stopped=True)
         assert node.values(topic) == [message["value"] for message in before]
 
     if "warning" in case or case["outcome"] == "whole":

@@ -12,7 +12,7 @@ import pydantic
 import pytest
 from django.core.serializers.json import DjangoJSONEncoder
 from django.utils.functional import lazystr
-from nodes import free_ports
+from nodes import free_ports, problem
 from repl_broker import Client, NewMessage, RefusedError, ReplError, UnavailableError
 
 
@@ -185,7 +185,7 @@ def test_a_debt_that_outlasts_idempotency_keys_is_waited_out_by_default(node, to
         nonlocal refusals
         if (refusals := refusals - 1) < 0:
             return httpx.request(request.method, request.url, headers=request.headers, content=request.content)
-        return httpx.Response(429, headers={"Retry-After": "1000"}, json={"code": "publish-rate"})
+        return httpx.Response(429, headers={"Retry-After": "1000"}, json=problem("publish-rate"))
 
     monkeypatch.setattr(time, "sleep", sleep)
     monkeypatch.setattr(time, "time", lambda: now() + slept)
@@ -207,7 +207,7 @@ def test_the_wait_for_a_retry_ends_while_an_application_has_frozen_the_clocks(no
     def limit(request):
         if slept:
             return httpx.request(request.method, request.url, headers=request.headers, content=request.content)
-        return httpx.Response(429, headers={"Retry-After": "1"}, json={"code": "publish-rate"})
+        return httpx.Response(429, headers={"Retry-After": "1"}, json=problem("publish-rate"))
 
     with monkeypatch.context() as patch:
         patch.setattr(time, "sleep", sleep)
@@ -226,11 +226,12 @@ def answering(response):
 @pytest.mark.parametrize(
     ("response", "kind", "code"),
     [
-        (httpx.Response(503, json={"code": "no-leader"}), UnavailableError, "no-leader"),
+        (httpx.Response(503, json=problem("no-leader")), UnavailableError, "no-leader"),
         (httpx.Response(502, text="<h1>Bad Gateway"), UnavailableError, "status-502"),
         (httpx.Response(302, headers={"Location": "/portal"}), UnavailableError, "not-a-broker"),
         (httpx.Response(200, json=["Welcome"]), UnavailableError, "not-a-broker"),
-        (httpx.Response(507, json={"code": "storage-full"}), RefusedError, "storage-full"),
+        (httpx.Response(507, json=problem("storage-full")), RefusedError, "storage-full"),
+        (httpx.Response(507, json={"code": "storage-full"}), UnavailableError, "storage-full"),
         (httpx.Response(413, json=[]), RefusedError, "status-413"),
     ],
 )
@@ -241,9 +242,9 @@ def test_an_error_says_whether_to_retry_also_in_another_process(response, kind, 
     assert (type(copy), copy.code, str(copy)) == (kind, code, str(failure.value))
 
 
-def test_a_node_without_the_route_for_many_topics_is_reported_as_not_upgraded():
-    with pytest.raises(RefusedError, match=r"^not-upgraded: .*too old"):
-        answering(httpx.Response(404, json={"code": "route-not-found"})).publish_all([("news", 1)])
+def test_a_wrong_path_in_the_url_is_reported_as_an_unknown_route(connect, node):
+    with pytest.raises(RefusedError, match="^route-not-found"):
+        connect(f"{node.url}/wrong").publish_all([("news", 1)])
 
 
 @pytest.mark.parametrize("status", [429, 503])

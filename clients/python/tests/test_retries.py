@@ -2,13 +2,11 @@
 
 import itertools
 import json
-import re
 from pathlib import Path
 
 import httpx
 import pytest
 from repl_broker import UnavailableError
-from repl_broker._errors import PROBLEM_CODES
 from repl_broker._exchange import Exchange, Request
 from repl_broker._io import BlockingIO, run
 from repl_broker._patience import Patience
@@ -58,8 +56,3 @@ def test_a_case_of_all_clients(case):
         assert decision.failover == expected.get("failover", False)
         assert decision.new_token == expected.get("newToken", False)
         assert decision.wait * 1000 == expected.get("waitMs", 0)
-
-
-def test_the_client_knows_the_codes_of_the_reference():
-    codes = re.findall("^## (.*)", (ROOT / "docs/reference/problems.md").read_text(), re.MULTILINE)
-    assert sorted(codes) == PROBLEM_CODES

@@ -53,21 +53,20 @@ LONG = b"s" * 32
 
 @pytest.mark.parametrize(
     "secret",
-    [
-        *[SECRET, b" \t" + LONG + b"\x0c\n", b"\x0b" + LONG, b"\xff\xfe\x01\x02" + LONG],
-        *[LONG[1:] + b"\n", LONG + b" " + LONG, b"{" + LONG, b"-----" + LONG, b"\x30\x82" + LONG],
-        *[b"{" + LONG + b"}", b'{"n":"' + LONG],
-        *[LONG.decode().encode(encoding) for encoding in ["utf-16", "utf-16-le", "utf-16-be"]],
-    ],
+    [SECRET, b" \t" + LONG + b"\x0c\n", b"\x0b" + LONG, b"{" + LONG],
     ids=lambda secret: ascii(secret[:4] + secret[-2:]),
 )
 def test_a_secret_is_read_as_the_broker_reads_it(secret, tmp_path):
-    if not create_token(secret, tmp_path):
-        with pytest.raises(ValueError, match="secret|UTF-16"):
-            sign_token(secret)
-        return
+    (tmp_path / "secret").write_bytes(secret)
     command = [PROGRAM, "token", "verify", "--token-secret-file", tmp_path / "secret", sign_token(secret)]
     subprocess.run(command, check=True)
+
+
+@pytest.mark.parametrize(("secret", "advice"), [(LONG[1:] + b"\n", "needs 32"), (b"-----" + LONG, "`algorithm`")])
+def test_a_short_secret_and_a_key_are_refused_as_by_the_broker(secret, advice, tmp_path):
+    assert not create_token(secret, tmp_path)
+    with pytest.raises(ValueError, match=advice):
+        sign_token(secret)
 
 
 @pytest.mark.parametrize("text", ['"{}"', "'{}'\r", "\ufeff{}\u00a0", '" {}\'s "', '"{}"\n'], ids=ascii)

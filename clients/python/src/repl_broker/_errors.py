@@ -1,7 +1,6 @@
 """The client's error classes, and the conversion of HTTP responses into them."""
 
 import json
-import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -16,22 +15,6 @@ RETRYABLE_STATUSES = {408, 425, 429}
 
 # The prefix of the `type` field in the broker's problem documents.
 PROBLEM_TYPE = "urn:repl:problem:"
-
-# The error codes of docs/reference/problems.md. An error without a `type` field counts as the broker's if it has one of
-# these codes, because mock brokers in tests may omit `type`.
-PROBLEM_CODES = re.findall(
-    r"\S+",
-    """
-    body-timeout busy creation-rate forbidden foreign-cursor head-too-large host-not-allowed incomplete-body internal
-    invalid-body invalid-cursor invalid-key invalid-pattern invalid-query invalid-request invalid-token
-    invalid-topic-name invalid-user key-forgotten key-reused last-voter malformed-json method-not-allowed no-leader
-    node-not-found node-unreachable not-caught-up not-ready not-upgraded not-voter origin-not-allowed outcome-unknown
-    policies-full policy-declared policy-not-found presence-off publish-rate quorum-at-risk quota-exceeded
-    revocation-not-found revocations-full route-not-found stopping storage-full subject-tickets-full tickets-full
-    tls-required too-large topic-ended topic-exists topic-not-found topics-full unauthenticated unsupported-media-type
-    url-too-long voters-full writer-seq-reused
-    """,
-)
 
 
 @dataclass(eq=False)
@@ -103,10 +86,6 @@ def is_temporary(status: int) -> bool:
 
 
 def is_from_broker(problem: Mapping[str, Any]) -> bool:
-    return has_broker_type(problem) if "type" in problem else problem.get("code") in PROBLEM_CODES
-
-
-def has_broker_type(problem: Mapping[str, Any]) -> bool:
     return str(problem.get("type")).startswith(PROBLEM_TYPE)
 
 

@@ -6,7 +6,7 @@ concurrently, so that a piece is sent even while the source is blocked on the ne
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from ._backlog import Backlog, Entry
@@ -44,8 +44,7 @@ class PipeResult:
     Either the topic was ended (for example by a stop button or `end_after_seconds`), or another writer is publishing to
     it.
     """
-    # Excluded from comparisons, since programs written for 0.2.0 compare with `PipeResult(stopped=True)`.
-    reason: Literal["lost", "already-ended"] | None = field(default=None, compare=False)
+    reason: Literal["lost", "already-ended"] | None = None
     """Why `pipe` stopped.
 
     `lost`: the topic holds another writer's response. `already-ended`: the topic had ended before this call stored its

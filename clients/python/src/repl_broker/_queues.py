@@ -103,13 +103,7 @@ class Queues:
                 lines.append(line_of(self._session.codec, message, topic))
             _check_size(lines)
 
-        try:
-            return await self._store(MANY_TOPICS, lines, topics, Patience(patience))
-        except RefusedError as error:
-            if error.code != "route-not-found":
-                raise
-            detail = "This node is too old to publish to many topics at once. Upgrade all nodes."
-            raise RefusedError("not-upgraded", detail, error.status, error.problem) from error
+        return await self._store(MANY_TOPICS, lines, topics, Patience(patience))
 
     def _reset(self) -> None:
         self._process = os.getpid()

@@ -14,7 +14,7 @@ import httpx
 from ._backoff import BACKOFF_MAX, backoff
 from ._bearer import Token, TokenSource
 from ._delivered import Delivered
-from ._errors import UnavailableError, has_broker_type, host_of, is_from_broker, refusal_of
+from ._errors import UnavailableError, host_of, is_from_broker, refusal_of
 from ._exchange import Exchange, Reader, Request, without_token
 from ._io import IO
 from ._json import Codec
@@ -203,7 +203,7 @@ class Attempts:
         try:
             await self._session.io.within(seconds, exchange.fetch(PROBE, lambda body: body["cursor"]))
         except UnavailableError as failure:
-            if not has_broker_type(failure.problem):
+            if not is_from_broker(failure.problem):
                 return False
         except (httpx.RequestError, TimeoutError):
             return False

@@ -2,8 +2,8 @@
 
 A node interprets "now", a duration and a tail relative to the arrival of the request. So the client asks for some extra
 history (the *margin*), computes the cluster time of its first iteration from the header `Repl-Time`, and skips older
-messages: see docs/protocol.md. Nodes before 0.5.0 don't send that header. If such a node replays a message, the client
-can't tell its age, and reopens the stream with a margin of about one round trip.
+messages: see docs/protocol.md. A gateway may hide that header. If a message is then replayed, the client can't tell its
+age, and reopens the stream with a margin of about one round trip.
 """
 
 import math
@@ -24,7 +24,7 @@ MARGIN_MAX = 5.0
 # start time. One more request is probably faster than downloading the remaining old messages.
 SKIPPED_CHARS_MAX = 32_000
 
-# If a node sends no `Repl-Time` header, a reopened stream asks for this many round trips' worth of extra history.
+# Without a `Repl-Time` header, a reopened stream asks for this many round trips' worth of extra history.
 ROUND_TRIP_FACTOR = 1.5
 
 # A stream with `tail` that opens within this many seconds is never reopened. Reopening it could deliver more than

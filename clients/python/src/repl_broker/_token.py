@@ -1,6 +1,6 @@
 """Signs tokens, as `repl token create` does."""
 
-import re
+import codecs
 import secrets
 import time
 from typing import Literal
@@ -14,9 +14,6 @@ SECRET_BYTES_MIN = 32
 
 # The whitespace that a node strips from a secret. The default of `bytes.strip` also includes the vertical tab.
 WHITESPACE = b" \t\n\f\r"
-
-# Detects UTF-16: a byte-order mark and one ASCII character, or three ASCII characters without the mark.
-UTF16 = re.compile(rb"\xff\xfe.\x00|\xfe\xff\x00.|([^\x00]\x00){3}|(\x00[^\x00]){3}", re.DOTALL)
 
 
 def sign_token(
@@ -60,12 +57,12 @@ def sign_token(
         algorithm: The signing algorithm.
 
     Raises:
-        ValueError: The nodes would not accept the secret, for example because it is shorter than 32 bytes.
+        ValueError: The secret is shorter than 32 bytes, or is a key in PEM format.
     """
     now = int(time.time())
     patterns = {"publish": publish, "subscribe": subscribe, "manage": manage, "presence": presence}
     flags = {"service": service, "admin": admin, "lift": lift}
-    # Unset permissions are omitted, since an older node rejects a token with a field that it doesn't know.
+    # Unset permissions are omitted, which keeps the token short.
     rights = {name: listed(each) for name, each in patterns.items() if each}
     claims = {
         "sub": None if subject is None else str(subject),
@@ -77,7 +74,7 @@ def sign_token(
         "repl": _without_none(data=data, **rights, **{name: True for name, is_set in flags.items() if is_set}),
     }
 
-    key = _without_bom(_unquoted(key).encode() if isinstance(key, str) else key)
+    key = (_unquoted(key).encode() if isinstance(key, str) else key).removeprefix(codecs.BOM_UTF8)
     if algorithm == "HS256":
         key = _secret(key)
 
@@ -103,22 +100,10 @@ def _unquoted(text: str) -> str:
     return text[1:-1].strip() if is_quoted else text
 
 
-def _without_bom(text: bytes) -> bytes:
-    if UTF16.match(text):
-        raise ValueError("the key is UTF-16: save it as UTF-8")
-    return text.removeprefix(b"\xef\xbb\xbf")
-
-
 def _secret(text: bytes) -> bytes:
     secret = text.strip(WHITESPACE)
-
-    # Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
-    resembles_json = secret.startswith(b"{") and (secret.endswith(b"}") or b'":' in secret)
-    resembles_pem_or_der = secret.startswith((b"-----", b"\x30\x82"))
-    has_whitespace = any(byte in WHITESPACE for byte in secret)
-    if resembles_json or resembles_pem_or_der or has_whitespace:
-        raise ValueError("this is a key or a document, not a secret: name the `algorithm` of a private key")
-
+    if secret.startswith(b"-----"):
+        raise ValueError("this is a key in PEM format, not a secret: name the `algorithm` of a private key")
     if len(secret) < SECRET_BYTES_MIN:
         raise ValueError(
             f"the secret has {len(secret)} bytes, but needs {SECRET_BYTES_MIN}: try `openssl rand -hex 32`"
