@@ -55,7 +55,7 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
       })
     }
 
-    await t.test(`${sdk.name}: a stop leaves the other branch of tee() whole, as in 0.2.0`, async () => {
+    await t.test(`${sdk.name}: a stop leaves the other branch of tee() whole`, async () => {
       const [stream, answer] = await Promise.all([sdk().create(request), provider.nextAnswer()])
       const [shown, billed] = stream.tee()
       await client.publish(`${sdk.name}:tee`, null, {end: true})
@@ -241,7 +241,7 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     await refused
   })
 
-  await t.test('a list of the AI SDK is whole, as in 0.2.0, if it is empty or its elements look like errors', async (t) => {
+  await t.test('a list of the AI SDK is whole if it is empty or its elements look like errors', async (t) => {
     const warn = t.mock.method(console, 'warn', () => {})
     for (const elements of [[], [{type: 'error', error: 'a typo'}]]) {
       const choices = [{index: 0, delta: {content: JSON.stringify({elements})}, finish_reason: 'stop'}]

@@ -61,7 +61,7 @@ function exportsOf(file) {
 /** @param {ts.Symbol} symbol */
 function rank(symbol) {
   if (symbol.flags & ts.SymbolFlags.Value) return symbol.flags & ts.SymbolFlags.Class ? 1 : 0
-  return symbol.declarations?.some(ts.getJSDocDeprecatedTag) ? 3 : 2
+  return 2
 }
 
 /**
@@ -137,7 +137,7 @@ function markdown(paragraph) {
     .replace(/\{@link ([\w.]+)\}/g, (_, name) => link(name))
     .replace(/@throws \{(\w+)\}/g, (_, name) => `**Throws** ${link(name)}:`)
     .replace(/@param (\w+)/g, '`$1`:')
-    .replace(/@(throws|returns|deprecated)/g, (_, tag) => `**${tag[0].toUpperCase()}${tag.slice(1)}:**`)
+    .replace(/@(throws|returns)/g, (_, tag) => `**${tag[0].toUpperCase()}${tag.slice(1)}:**`)
     .trim()
 }
 

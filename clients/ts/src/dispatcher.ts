@@ -52,7 +52,7 @@ export interface Dispatcher {
 
 /** The data of a `repl.gap` event. */
 interface GapEvent extends Gap {
-  /** For each of the topics, the cursor of its last missed message. Nodes before 0.7.0 don't send it. */
+  /** For each of the topics, the cursor of its last missed message. It is sent only with `gaps=detailed`. */
   readonly lastMissed?: readonly Cursor[]
 }
 

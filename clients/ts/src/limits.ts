@@ -107,8 +107,8 @@ export const SLOW_MARGIN_MS = 3_000
 export const TOLERANCE_MS = 100
 
 /**
- * How many connections a new subscription may use to find a start close to its `subscribe` call. The limit matters with
- * old nodes that don't send their time, when round trips vary widely.
+ * How many connections a new subscription may use to find a start close to its `subscribe` call. The limit matters if a
+ * gateway hides the node's time, and round trips vary widely.
  */
 export const CONNECTIONS_MAX = 4
 

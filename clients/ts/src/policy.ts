@@ -33,7 +33,7 @@ export interface Decision {
 }
 
 /** The codes of exhausted quotas. Their HTTP status looks temporary, but retries fail until something is deleted. */
-export const QUOTA_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
+const QUOTA_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
 
 /**
  * A request fails once a proxy has rejected it this often while other requests reach the broker. The second limit

@@ -31,7 +31,7 @@ export function streamOrPoll(
   let isClosed = false
   /** A lower bound for how far cluster time is ahead of the monotonic clock. */
   let aheadMs = 0
-  let canSwitch = !buffering.isDecided
+  const canSwitch = !buffering.isDecided
   let cancelTimer: (() => void) | undefined
 
   const close = (): void => {
@@ -60,8 +60,6 @@ export function streamOrPoll(
   const observer: ConnectionSink = {
     ...sink,
     response(sample) {
-      // A node that doesn't send its time is too old to support polling.
-      canSwitch &&= !!sample.time
       aheadMs = sample.time - clock.now()
       return sink.response(sample)
     },

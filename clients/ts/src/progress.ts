@@ -1,4 +1,5 @@
 import {ReplError} from './error.js'
+import {parseJson} from './json.js'
 import {textOf} from './parts.js'
 
 /** One chunk of a source. `pipe` publishes it as one message, or in parts if it is too large. */
@@ -204,11 +205,7 @@ export function isRunError(event: Piece): boolean {
 }
 
 export function membersOf(data: string): Members {
-  try {
-    return Object(JSON.parse(data)) as Members
-  } catch {
-    return {}
-  }
+  return Object(parseJson(data)) as Members
 }
 
 /** Whether an event comes from Gemini's `generateContent`. An application's own events may have `candidates` too. */

@@ -18,7 +18,7 @@ import type {Subscriber} from './subscriber.js'
 
 /** One reading of the cluster's clock. */
 export interface TimeSample {
-  /** The header `Repl-Time`, in milliseconds since 1970. It is 0 for nodes before 0.5.0, which don't send it. */
+  /** The header `Repl-Time`, in milliseconds since 1970. It is 0 if a gateway hides the header. */
   readonly time: number
   /** When the response arrived, on the monotonic clock. */
   readonly receivedAt: number
@@ -135,9 +135,9 @@ export function locateStarts(
   const hasMargin = requested && !requested.time
   const isInTime = !hasMargin || roundTripMs <= requested.marginMs
 
-  // A stream with a margin begins before the call of `subscribe`, so it may report gaps that are too old. If the node
-  // sends its time, the client can reopen the stream exactly at the call. With an older node, a minimal margin is the
-  // best possible, and is accepted as exact.
+  // A stream with a margin begins before the call of `subscribe`, so it may report gaps that are too old. With the
+  // node's time, the client can reopen the stream exactly at the call. If a gateway hides that time, a minimal margin
+  // is the best possible, and is accepted as exact.
   const isMarginMinimal =
     hasMargin && (requested.marginMs <= 2 * roundTripMs + TOLERANCE_MS || requested.connections >= CONNECTIONS_MAX)
   const isTight = !hasMargin || (!time && isMarginMinimal)

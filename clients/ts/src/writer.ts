@@ -4,9 +4,10 @@ import type {Acknowledgement} from './message.js'
 import {EVENT_CHARS_MAX} from './parser.js'
 import {split, textOf} from './parts.js'
 import type {Piece} from './progress.js'
-import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX, messageJson, randomKey} from './publish.js'
+import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX, messageJson} from './publish.js'
 import {createPublisherQueue, type PublisherOptions} from './publisher.js'
 import type {Outgoing} from './queue.js'
+import {randomKey} from './random.js'
 
 /** How long chunks are collected for a batch. Without a delay, nearly every chunk would need its own request. */
 const LINGER_MS = 30

@@ -75,10 +75,8 @@ describe('pipe', () => {
           await node.send('POST', `/topics/${topic}${writerSeq ? `?writerSeq=${writerSeq}` : ''}`, message)
         const piped = pipe(client, topic, new Response(events.join('') + rest), {append})
         if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
-        else {
-          expect(await piped, name).toStrictEqual({stopped: outcome !== 'whole'})
-          expect((await piped).reason ?? 'whole', name).toBe(outcome)
-        }
+        else if (outcome === 'whole') expect(await piped, name).toStrictEqual({stopped: false})
+        else expect(await piped, name).toStrictEqual({stopped: true, reason: outcome})
         expect(warnings(), name).toEqual(warning ? [expect.stringContaining(warning)] : [])
         const count = (await getTopic(client, topic))?.messages
         if (messages) expect(count, name).toBe(messages)
@@ -137,7 +135,7 @@ describe('pipe', () => {
     expect((await stored(client)).map(({value}) => value)).toEqual(['a', TOO_LARGE, 'b', null])
   })
 
-  test('lets a job of 0.2.0 go on from its checkpoint with append, and names that option otherwise', async () => {
+  test('lets a job go on from its checkpoint with append, and names that option otherwise', async () => {
     const [client, warnings] = [await connect(), watchWarnings()]
     async function* killed() {
       yield* ['row', 'row']
@@ -146,7 +144,7 @@ describe('pipe', () => {
     void pipe(client, 'answer', killed())
     await until('the first run', async () => (await getTopic(client, 'answer'))?.messages === 2)
     const rest = () => Readable.from(['row', 'total'])
-    expect((await pipe(client, 'answer', rest())).reason).toBe('lost')
+    expect(await pipe(client, 'answer', rest())).toEqual({stopped: true, reason: 'lost'})
     expect(warnings()).toEqual([expect.stringMatching(/answer .* append: true/)])
     expect(await pipe(client, 'answer', rest(), {append: true})).toEqual({stopped: false})
     expect((await stored(client)).map(({value}) => value)).toEqual(['row', 'row', 'row', 'total', null])
@@ -278,7 +276,6 @@ describe('pipe', () => {
     await client.publish('answer', 'stop', {end: true})
     send('data: late\n\n')
     expect(await piped).toEqual({stopped: true})
-    expect((await piped).reason).toBeUndefined()
     expect(state.isCancelled).toBe(true)
   })
 
@@ -295,7 +292,7 @@ describe('pipe', () => {
     await pipe(client, 'complete', stream)
     expect(stream.abort).not.toHaveBeenCalled()
     await client.publish('stopped', 'stop', {end: true})
-    expect(await pipe(client, 'stopped', stream)).toEqual({stopped: true})
+    expect(await pipe(client, 'stopped', stream)).toEqual({stopped: true, reason: 'already-ended'})
     expect(stream.abort).toHaveBeenCalledOnce()
   })
 
@@ -305,7 +302,7 @@ describe('pipe', () => {
       yield await client.publish('answer', 'progress')
     }
     await client.publish('answer', 'stop', {end: true})
-    expect(await pipe(client, 'answer', publishing())).toEqual({stopped: true})
+    expect(await pipe(client, 'answer', publishing())).toEqual({stopped: true, reason: 'already-ended'})
     await expect(pipe(client, 'other', publishing())).rejects.toThrow('topic-ended')
   })
 

@@ -57,7 +57,7 @@ describe('an answer that is not from the broker', () => {
     await node.run()
     const published = client.publish('news', 1)
     for (const status of [200, 201, 204, 301, 400, 401, 403, 404, 410, 413, 414, 451, 507]) {
-      for (const body of [null, '<h1>No route</h1>', '{"id": "7", "code": "no-route", "detail": "No route"}']) {
+      for (const body of [null, '<h1>No route</h1>', '{"id": "7", "code": "forbidden", "detail": "No route"}']) {
         router.answer = () => new Response(status === 204 ? null : body, {status})
         const before = router.answers
         await until(`${status} in the state`, () => {

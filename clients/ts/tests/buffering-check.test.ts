@@ -61,8 +61,11 @@ test.each<[string, Timeline, Timeline, string]>([
   expect(await simulate(stream, check)).toBe(requests)
 })
 
-test('a client checks nothing if its transport is forced, or its node is older', async () => {
+test('a client checks nothing if its transport is forced', async () => {
   expect(await simulate({}, TOGETHER, {transport: 'stream'})).toBe('stream')
   expect(await simulate({}, APART, {transport: 'polling'})).toBe('poll')
-  expect(await simulate({}, TOGETHER, {}, {})).toBe('stream')
+})
+
+test("a client polls behind a buffer that also hides the node's time", async () => {
+  expect(await simulate({}, TOGETHER, {}, {})).toBe('stream check poll')
 })

@@ -10,7 +10,6 @@ import {bundle} from './support/bundle.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {collect, values} from './support/client.js'
 import {startNode, until, type Broker} from './support/cluster.js'
-import {MockServer, respond} from './support/mock-server.js'
 
 /** The ways in which a stream can lose its end, and with it the trailer of gzip. */
 const CUTS = {
@@ -74,16 +73,6 @@ test.skipIf(noBrowser)('the stream that tabs share is compressed', async () => {
   })`)
   expect(value).toBe('ü')
   expect(proxy.encodings).toEqual(['gzip'])
-})
-
-test('history is read without compression from a node that is too old for it', async () => {
-  const server = await MockServer.start()
-  server.onRequest = ({url, response}) =>
-    url.searchParams.has('compress')
-      ? respond(response, 400, {code: 'invalid-query', parameter: 'compress'})
-      : respond(response, 200, {messages: [{value: 1}]})
-  expect(await readHistory(open({url: server.url, compress: true}), 'news')).toEqual([1])
-  expect(server.requests.length).toBe(2)
 })
 
 function open(options: SchemalessOptions): Client {

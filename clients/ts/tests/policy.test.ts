@@ -22,8 +22,7 @@ interface Case {
   readonly expect: object
 }
 
-const read = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
-const cases = JSON.parse(read('tests/retries/cases.json')) as Case[]
+const cases: Case[] = JSON.parse(readFileSync(new URL('../../../tests/retries/cases.json', import.meta.url), 'utf8'))
 
 function toResponse(response: Case['response']): Response {
   if (typeof response === 'string') throw new TypeError('fetch failed')
@@ -37,7 +36,7 @@ function toResponse(response: Case['response']): Response {
 }
 
 /** Sends one request that gets the case's response, and returns what the client makes of it. */
-async function outcomeOf(given: Omit<Case, 'name' | 'expect'>): Promise<object> {
+async function outcomeOf(given: Case): Promise<object> {
   const {request: kind = 'publish', bytes = 100, response, browser: isBrowser = false} = given
   const {hasMetBroker = true, canRenew = false, probes = [], rejections = 0} = given
   const context = createContext({url: [], fetch: async () => toResponse(response)})
@@ -54,13 +53,3 @@ async function outcomeOf(given: Omit<Case, 'name' | 'expect'>): Promise<object> 
 }
 
 test.each(cases)('$name', async (given) => expect(await outcomeOf(given)).toEqual(given.expect))
-
-test("every 4xx code of the broker is treated alike with and without the problem's type", async () => {
-  const problems = [...read('docs/reference/problems.md').matchAll(/^## (\S+)\n\n(4\d\d):/gm)]
-  expect(problems.length).toBeGreaterThan(40)
-  for (const [, code, status] of problems) {
-    const outcome = (type?: string): Promise<object> =>
-      outcomeOf({response: {status: Number(status), body: {type, code}, retryAfter: '60'}})
-    expect(await outcome(), code).toEqual(await outcome(`urn:repl:problem:${code}`))
-  }
-})

@@ -10,9 +10,7 @@ import {
   type Message,
   type SchemalessOptions,
 } from '../src/index.js'
-import {connect} from './support/client.js'
 import {leaderOf, startNode, startNodes, until} from './support/cluster.js'
-import {MockServer, respond} from './support/mock-server.js'
 
 function startClient(options: SchemalessOptions): Client {
   const client = createClient(options)
@@ -69,10 +67,9 @@ test('up to the limits all is stored, and beyond them nothing', async () => {
   expect(await publishAll(client, many(1_000, 1))).toHaveLength(1_000)
 })
 
-test('a node without the route is reported as not upgraded', async () => {
-  const server = await MockServer.start()
-  server.onRequest = ({response}) => respond(response, 404, {code: 'route-not-found'})
-  await expect(publishAll(connect(server), [{topic: 'a', value: 1}])).rejects.toThrow(/^not-upgraded: .*too old/)
+test('a wrong path in the URL is reported as an unknown route', async () => {
+  const client = startClient({url: `${(await startNode()).url}/wrong`})
+  await expect(publishAll(client, [{topic: 'a', value: 1}])).rejects.toMatchObject({code: 'route-not-found'})
 })
 
 test('every call is stored whole and once, though the leader dies with its response', async () => {

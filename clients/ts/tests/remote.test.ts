@@ -2,23 +2,20 @@ import {setImmediate} from 'node:timers/promises'
 
 import {expect, test} from 'vitest'
 
+import manifest from '../package.json' with {type: 'json'}
 import {assembleClient} from '../src/client.js'
 import {createContext} from '../src/context.js'
 import {refreshToken, type TokenRequest} from '../src/index.js'
 import {union} from '../src/selection.js'
 import type {ToHub} from '../src/shared/protocol.js'
 import {createHubTransport} from '../src/shared/remote.js'
+import {VERSION} from '../src/shared/version.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'
 import {sign} from './support/tokens.js'
 
-test("a tab uses its own time if an older hub (the shared stream's owner) doesn't send the broker's", () => {
-  const options = {url: () => [], clock: new FakeClock()}
-  const context = createContext(options)
-  const transport = createHubTransport(options, context, () => {})
-  transport.receive({kind: 'welcome', hub: 'old'})
-  transport.receive({kind: 'state', hub: 'old', state: {kind: 'idle'}})
-  expect(assembleClient(options, context, transport).now()).toBe(options.clock.date())
+test('the version that separates hubs is that of the package', () => {
+  expect(VERSION).toBe(manifest.version)
 })
 
 /** A tab with `tokenFor`, whose hub the test plays. */
@@ -34,7 +31,7 @@ function openTab() {
   const sent: ToHub[] = []
   const transport = createHubTransport(options, context, () => {
     transport.attach((message) => sent.push(message))
-    transport.receive({kind: 'welcome', hub: 'hub'})
+    transport.receive({kind: 'welcome', hub: 'hub', version: VERSION, now: 0})
   })
 
   const next = (kind: ToHub['kind']) => until(kind, () => sent.find((message) => message.kind === kind))

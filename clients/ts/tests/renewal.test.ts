@@ -2,10 +2,11 @@ import {expect, onTestFinished, test} from 'vitest'
 
 import {createClient} from '../src/index.js'
 import {FakeClock} from './support/clock.js'
+import {problem} from './support/mock-server.js'
 
 const TOKEN_LIFE_SECONDS = 10
 
-const EXPIRED = {status: 401, code: 'invalid-token', detail: 'The token has expired.'}
+const EXPIRED = problem({code: 'invalid-token', detail: 'The token has expired.'})
 
 /** Makes one request. Each attempt takes the next of `transitSeconds` to reach the broker, which then checks its token. */
 async function requestSlowly(transitSeconds: number[]): Promise<unknown> {

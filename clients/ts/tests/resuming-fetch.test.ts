@@ -328,7 +328,9 @@ test('a run of 20,000 events with ten cuts downloads at most 1.1 times its size'
 test('a page that imports resumingFetch gets nothing of the broker client', async () => {
   // The manifest's field `browser` applies only to the compiled files.
   const modules = (await bundle('dist/fetch/index.js')).match(/(?<=^\/\/ dist\/)[\w.-]+(?=\.js$)/gm)
-  expect(new Set(modules)).toEqual(new Set(['clock', 'error', 'parser', 'runtime.browser', 'signal', 'sse']))
+  expect(new Set(modules)).toEqual(
+    new Set(['clock', 'error', 'json', 'parser', 'random', 'runtime.browser', 'signal', 'sse']),
+  )
 })
 
 test.skipIf(noBrowser)('resumingFetch runs in a browser that lacks what Safari 16 lacks', async () => {

@@ -12,6 +12,7 @@ import {startBroker, type BrokerOptions} from '../src/testing/index.js'
 import {bundle} from './support/bundle.js'
 import {REPL_BINARY, startNode, untilEqual, WAIT_TIMEOUT_MS as timeout} from './support/cluster.js'
 import {folderWith} from './support/folder.js'
+import {problem} from './support/mock-server.js'
 import names from './support/topic-names.json' with {type: 'json'}
 
 const run = promisify(execFile)
@@ -120,7 +121,7 @@ describe('signToken', () => {
         true,
       ])
     }
-    for (const unfit of ['short', `${SECRET} ${SECRET}`, `{${SECRET}}`, Buffer.from(SECRET, 'utf16le')]) {
+    for (const unfit of ['short', `-----${SECRET}`]) {
       expect(createToken(unfit)).toBe('')
       await expect(signToken(unfit)).rejects.toThrow(TypeError)
     }
@@ -203,7 +204,7 @@ test('a signal ends the wait for a node that hangs', async () => {
 })
 
 test('a cluster that has no room for a revocation is not asked again', async () => {
-  const fetch = async (): Promise<Response> => Response.json({code: 'revocations-full'}, {status: 503})
+  const fetch = async (): Promise<Response> => Response.json(problem({code: 'revocations-full'}), {status: 503})
   const revoked = revoke(createClient({url: 'http://127.0.0.1', fetch}), {subject: 7})
   await expect(revoked).rejects.toMatchObject({name: 'RefusedError', code: 'revocations-full'})
 })

@@ -27,7 +27,7 @@ describe('a stream', () => {
     client.close()
     expect(values(seen)).toEqual(seen.messages.map((_, n) => n + 1))
     expect(server.streams[0]?.url.search).toMatch(/^\?topic=news&after=\d+ms$/)
-    expect(server.streams[3]?.url.search).toBe('?topic=news&after=aaaaaaaa-3')
+    expect(server.streams[3]?.url.search).toBe('?topic=news&after=aaaaaaaa-3&gaps=detailed')
   })
 
   test.each([400, 401, 403, 404, 405, 410, 413, 414, 421, 422, 431, 451, 204])(
@@ -296,7 +296,9 @@ describe('a stream', () => {
     await Promise.resolve()
     write(2, ready(3), message(4, 'third'))
     await until('a fourth stream', () => server.streams.length === 4)
-    expect(server.streams[3]?.url.search).toBe('?topic=news&topic=other&topic=third&topic=fourth&after=aaaaaaaa-3')
+    expect(server.streams[3]?.url.search).toBe(
+      '?topic=news&topic=other&topic=third&topic=fourth&after=aaaaaaaa-3&gaps=detailed',
+    )
     write(3, message(4, 'third'), message(5, 'fourth'), ready(5), message(6))
     await until('the last message', () => seen[0]?.messages.length === 3)
     expect(seen.map(values)).toEqual([[1, 2, 6], [3], [1, 2, 6], [3], [4], [5]])

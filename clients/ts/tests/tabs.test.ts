@@ -4,6 +4,7 @@ import type {Browser, Page} from 'playwright-core'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient, getTopic, type ConnectionState, type Message, type TokenRequest} from '../src/index.js'
+import {VERSION} from '../src/shared/version.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {Balancer, currentTest, startNode, until} from './support/cluster.js'
 import {respond, message, open, ready, MockServer} from './support/mock-server.js'
@@ -41,8 +42,8 @@ const PAGE = `<!doctype html><script type="module">
   globalThis.isLoaded = true
 </script>`
 
-async function openTab(chromium: Chromium, options: object, topics: string[]): Promise<Page> {
-  const page = await chromium.open('/page')
+async function openTab(chromium: Chromium, options: object, topics: string[], path = '/page'): Promise<Page> {
+  const page = await chromium.open(path)
   await page.waitForFunction('globalThis.isLoaded')
   await page.evaluate(`start(${JSON.stringify(options)}, ${JSON.stringify(topics)})`)
   return page
@@ -372,6 +373,60 @@ test.skipIf(noBrowser).each([
   await until('one stream', async () => (await getTopic(writer, 'a'))?.subscribers === 1)
 })
 
+describe.skipIf(noBrowser)('tabs of two releases', () => {
+  /** The page and the package under `/next`, with another version. */
+  function nextRelease(): Record<string, string> {
+    const files = {...distFiles(), '/page': PAGE.replaceAll('/dist/', '/next/dist/')}
+    return Object.fromEntries(
+      Object.entries(files).map(([path, text]) => [`/next${path}`, text.replace(`'${VERSION}'`, "'next'")]),
+    )
+  }
+
+  /** Opens two tabs of each release, and expects one stream for each release. Returns the names of the held locks. */
+  async function expectTwoStreams(options: object, files: Record<string, string> = {}): Promise<string[]> {
+    const node = await startNode('--auto-create')
+    const chromium = await Chromium.start({'/page': PAGE, ...distFiles(), ...nextRelease(), ...files})
+    const tabs: Page[] = []
+    for (const path of ['/page', '/next/page', '/page', '/next/page'])
+      tabs.push(await openTab(chromium, {url: node.url, name: 'app', ...options}, ['a'], path))
+
+    const writer = createClient({url: node.url})
+    onTestFinished(writer.close)
+    await waitFor(tabs, (await writer.publish('a', 1)).id)
+    await until('two streams', async () => (await getTopic(writer, 'a'))?.subscribers === 2)
+
+    const {held = []} = await (tabs[0] as Page).evaluate(() => navigator.locks.query())
+    return held.flatMap(({name = ''}) => (name.endsWith('app') ? [name] : [])).sort()
+  }
+
+  test('have a worker each, even if they load the script from one URL', async () => {
+    // The script is that of the release whose name it gets, as if the URL had changed its content in between.
+    const worker = `const queue = []
+      onconnect = (event) => queue.push(event)
+      import(name.startsWith('next') ? '/next/dist/shared/worker.js' : '/dist/shared/worker.js')
+        .then(() => queue.forEach(onconnect))`
+    const index = (distFiles()['/dist/shared/index.js'] ?? '').replace('./worker.js', '/worker.js')
+    const files = {'/worker.js': worker, '/dist/shared/index.js': index, '/next/dist/shared/index.js': index}
+    expect(await expectTwoStreams({}, files)).toEqual([])
+  })
+
+  test('have a lock and a channel each', async () => {
+    expect(await expectTwoStreams({worker: false})).toEqual([`${VERSION} app`, 'next app'])
+  })
+
+  test("do without a worker that has the other release's script", async () => {
+    const files = {'/next/dist/shared/worker.js': `import '/dist/shared/worker.js'`}
+    expect(await expectTwoStreams({}, files)).toEqual(['next app'])
+  })
+
+  test('do without a worker that welcomes them with another version', async () => {
+    const worker = `onconnect = ({ports: [port]}) => {
+      port.onmessage = () => port.postMessage({kind: 'welcome', hub: 'other'})
+    }`
+    expect(await expectTwoStreams({}, {'/next/dist/shared/worker.js': worker})).toEqual(['next app'])
+  })
+})
+
 test.skipIf(noBrowser).each(Object.entries(MODES))(
   'tokenFor gets the topics of all tabs through %s',
   async (_, mode) => {
@@ -407,7 +462,7 @@ describe.skipIf(noBrowser)('a tab gets its messages without sharing', () => {
     [
       'the lock of the shared stream is forbidden',
       `const request = navigator.locks.request.bind(navigator.locks)
-      navigator.locks.request = async (name, ...rest) => (name === 'hub' ? (${forbid})() : request(name, ...rest))`,
+      navigator.locks.request = async (name, ...rest) => (name.endsWith(' hub') ? (${forbid})() : request(name, ...rest))`,
     ],
   ])('if %s', async (_, breakFeature) => {
     const node = await startNode('--auto-create')

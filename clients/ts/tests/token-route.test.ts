@@ -2,6 +2,7 @@
 import {describe, expect, test, vi} from 'vitest'
 
 import {refreshToken, type TokenRequest, type TokenSource} from '../src/index.js'
+import {problem} from './support/mock-server.js'
 import {ROUND_TRIP_MS, Simulation} from './support/simulation.js'
 
 describe('a subscription whose token has expired', () => {
@@ -11,8 +12,8 @@ describe('a subscription whose token has expired', () => {
       async fetch(url, init) {
         const isExpired = new Headers(init?.headers).get('Authorization') === 'Bearer expired'
         if (!isExpired) return world.network.fetch(url, init)
-        const problem = {code: 'invalid-token', detail: 'The token has expired.'}
-        return {status: 401, headers: new Headers(), text: async () => JSON.stringify(problem)} as Response
+        const body = problem({code: 'invalid-token', detail: 'The token has expired.'})
+        return {status: 401, headers: new Headers(), text: async () => JSON.stringify(body)} as Response
       },
     })
     return {client, ready: client.subscribe('chat').ready}

@@ -1,3 +1,4 @@
+import {parseJson} from '../json.js'
 import {createParser, type StreamEvent} from '../parser.js'
 import {BEGIN_LINE, COMMENT, END_LINE, encodeEvent, INTERRUPTED} from '../sse.js'
 import {createDeduplicator} from './deduplicator.js'
@@ -59,7 +60,7 @@ export async function relay(
         return
       }
 
-      const {error, type, name} = reportOf(event)
+      const {error, type, name} = Object(parseJson(event.data)) as ErrorReport
       if (error?.code === INTERRUPTED) {
         interruption = new Error(event.data)
         return
@@ -110,13 +111,5 @@ async function* chunksOf(body: ReadableStream<Uint8Array>): AsyncGenerator<Uint8
     const {done, value} = await unlessSilent(reader.read())
     if (done) return
     yield value
-  }
-}
-
-function reportOf({data}: StreamEvent): ErrorReport {
-  try {
-    return Object(JSON.parse(data)) as ErrorReport
-  } catch {
-    return {}
   }
 }

@@ -1,4 +1,5 @@
 import {ReplError} from '../error.js'
+import {randomKey} from '../random.js'
 import {fetchAndResume} from './resuming-fetch.js'
 import {SILENCE_MS_MAX} from './route.js'
 
@@ -97,7 +98,7 @@ export function createRuns<Snapshot = unknown>(url: string, options: RunsOptions
 
       const body = await request.arrayBuffer()
       const snapshot = options.snapshot ? JSON.stringify(options.snapshot() ?? null) : new TextDecoder().decode(body)
-      const next = {id: randomId(), snapshot, results: []}
+      const next = {id: randomKey(), snapshot, results: []}
       save(next)
       run = next
       return send(run.id, {...access, signal, method: 'POST', body}, body.byteLength)
@@ -141,10 +142,4 @@ export function createRuns<Snapshot = unknown>(url: string, options: RunsOptions
       if (!response.ok) throw new ReplError('stop-rejected', `status ${response.status}`)
     },
   }
-}
-
-/** Unlike `crypto.randomUUID`, this also works in a page without HTTPS. */
-function randomId(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(16))
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
 }

@@ -1,4 +1,4 @@
-import {randomKey} from '../publish.js'
+import {randomKey} from '../random.js'
 import {binaryString, sign, type SigningAlgorithm} from './signing-key.js'
 import {idText, type Id} from './topic-name.js'
 
@@ -69,7 +69,7 @@ export async function signToken(key: string | Uint8Array | undefined, options: T
   return `${text}.${base64Url(await sign(text, key, algorithm))}`
 }
 
-/** Builds the claim from the granted permissions only, since older nodes reject a token that names an unknown one. */
+/** Builds the claim from the granted permissions only, which keeps the token short. */
 function rightsClaim({publish, subscribe, manage, presence, service, admin, lift, ...others}: Rights): object {
   // Reject unknown options. With a typo such as `sub` for `subject`, the token would have no user, and would stay valid
   // when that user's tokens are revoked.

@@ -11,9 +11,6 @@ const PARAMETERS = {
 
 const SECRET_BYTES_MIN = 32
 
-/** Recognizes UTF-16 text: a byte-order mark and one two-byte character, or three such characters without the mark. */
-const UTF16 = /^(\xff\xfe.\0|\xfe\xff\0.|([^\0]\0){3}|(\0[^\0]){3})/s
-
 /** What a node ignores around a secret: a byte-order mark, and the whitespace of ASCII. */
 const PADDING = /^(\xef\xbb\xbf)?[ \t\n\f\r]*|[ \t\n\f\r]+$/g
 
@@ -24,12 +21,6 @@ const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
 const QUOTED = /^(["'])(.*)\1$/s
 
 /**
- * Matches text that must not be used as an HMAC secret, because it may be a public key or another public document: text
- * with whitespace inside, JSON, PEM or DER.
- */
-const DOCUMENT = /[ \t\n\f\r]|^(\{.*(":|\}$)|-----|\x30\x82)/
-
-/**
  * Signs a text. The key is trimmed in the same way as on a node: a string like an environment variable, and bytes like
  * a secret file. Error messages never contain the key.
  */
@@ -38,8 +29,6 @@ export async function sign(text: string, key: string | Uint8Array, algorithm: Si
   if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
 
   const content = binaryString(typeof key === 'string' ? variableValue(key) : key)
-  if (UTF16.test(content)) throw new TypeError('the key is UTF-16: save it as UTF-8')
-
   const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
   return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))
 }
@@ -56,8 +45,8 @@ function variableValue(text: string): string {
 
 function importSecret(content: string): Promise<CryptoKey> {
   const secret = content.replace(PADDING, '')
-  if (DOCUMENT.test(secret)) {
-    throw new TypeError('this is a key or a document, not a secret: name the `algorithm` of a private key')
+  if (secret.startsWith('-----')) {
+    throw new TypeError('this is a key in PEM format, not a secret: name the `algorithm` of a private key')
   }
   if (secret.length < SECRET_BYTES_MIN) {
     throw new TypeError(

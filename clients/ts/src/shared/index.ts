@@ -4,13 +4,15 @@ import type {ClientOptions, SchemalessOptions} from '../options.js'
 import type {MapOf, Schemas, TopicMap} from '../topic-map.js'
 import {connectToHub} from './link.js'
 import {createHubTransport} from './remote.js'
+import {VERSION} from './version.js'
 
 /** Options for sharing between tabs. */
 export interface SharedOptions {
   /**
    * Tabs of one origin with the same name and user share one stream, which uses the token of one of those tabs. The
    * user is identified by the token's `sub` claim, or by the client option `as`. If users authenticate with a session
-   * cookie, include the user's id in `name`. Default: derived from the broker's address.
+   * cookie, include the user's id in `name`. Tabs with different versions of this package never share a stream.
+   * Default: derived from the broker's address.
    */
   readonly name?: string
   /**
@@ -40,11 +42,11 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   const context = createContext(options)
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
 
-  // The hub is the worker or tab that owns the shared stream. Each user has their own.
+  // The hub is the worker or tab that owns the shared stream. Each release and each user has their own.
   const transport = createHubTransport(options, context, (user, closed) => {
     // Tabs with `tokenFor` have a separate hub, since a tab with `token` couldn't fetch tokens for their topics.
     // So do tabs with `credentials`, since a hub has the setting of its first tab.
-    const hubName = [options.credentials, options.tokenFor && 'tokenFor', name, user].filter(Boolean).join(' ')
+    const hubName = [VERSION, options.credentials, options.tokenFor && 'tokenFor', name, user].filter(Boolean).join(' ')
     connectToHub(transport, {name: hubName, worker: hasWorker ? () => worker(hubName) : undefined, closed})
   })
   return assembleClient(options, context, transport)

@@ -1,9 +1,10 @@
-import {randomKey} from '../publish.js'
+import {randomKey} from '../random.js'
 import {onAbort} from '../signal.js'
 import {createHub} from './hub.js'
 import {requestLock, tabLock} from './locks.js'
 import type {ToHub, ToTab} from './protocol.js'
 import type {HubTransport} from './remote.js'
+import {VERSION} from './version.js'
 
 /** How a tab finds the hub: the worker or tab that owns the shared stream. */
 export interface LinkOptions {
@@ -93,11 +94,17 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
 
   const linkWorker = (tab: string, shared: SharedWorker, signal: AbortSignal): void => {
     const {port} = shared
-    shared.onerror = () => {
+    const abandonWorker = (): void => {
       worker = undefined
       if (!signal.aborted) void start()
     }
-    port.onmessage = ({data}: MessageEvent<ToTab>) => remote.receive(data)
+    shared.onerror = abandonWorker
+    port.onmessage = ({data}: MessageEvent<ToTab>) => {
+      // During a deployment, the URL of the worker's script may serve another release.
+      const isOtherRelease = data.kind === 'mismatch' || (data.kind === 'welcome' && data.version !== VERSION)
+      if (isOtherRelease) abandonWorker()
+      else remote.receive(data)
+    }
     void aborted(signal).then(() => port.close())
     remote.attach((message) => port.postMessage({from: tab, message}))
   }

@@ -4,10 +4,13 @@ import type {Selection, StartPosition} from '../selection.js'
 import type {ConnectionState} from '../state.js'
 import type {ClientOptions} from '../options.js'
 
-/** Messages from a tab to the hub, which owns the shared stream. Names are stable: tabs may run other versions. */
+/**
+ * Messages from a tab to the hub, which owns the shared stream. A worker's script may be of another release than the
+ * tab, so `version` and `mismatch` must keep their meaning. Everything else can change.
+ */
 export type ToHub =
   /** Connects a tab to the hub. The tab repeats this message every few seconds, to learn whether the hub is alive. */
-  | {readonly kind: 'hello'; readonly options: HubOptions}
+  | {readonly kind: 'hello'; readonly version: string; readonly options: HubOptions}
   | {
       readonly kind: 'add'
       /** The subscription's id within its tab. */
@@ -15,16 +18,14 @@ export type ToHub =
       /** The topics and presence to receive. */
       readonly selection: Selection
       readonly from: StartPosition
-      /** When the tab subscribed. Older tabs don't send it. */
-      readonly call?: RemoteCall | undefined
-      /** Whether the tab's version handles the event `ended`: a topic's final message was published. */
-      readonly ends?: boolean
+      /** When the tab subscribed. */
+      readonly call: RemoteCall | undefined
     }
   | {readonly kind: 'remove'; readonly at: number}
   | {readonly kind: 'answer'; readonly to: number; readonly value?: unknown; readonly error?: string}
   /** The user's rights have changed. Streams continue with this token, or with the cookie if there is none. */
   | {readonly kind: 'refresh'; readonly token: string | undefined}
-  /** The tab has woken. Workers get no such events from the browser. Older hubs ignore this message. */
+  /** The tab has woken. Workers get no such events from the browser. */
   | {readonly kind: 'wake'; readonly networkChanged: boolean}
   | {readonly kind: 'bye'}
 
@@ -34,8 +35,8 @@ export interface RemoteCall {
   readonly calledAt: number
   /** The newest message that the tab had published or received. */
   readonly acknowledged: Cursor | undefined
-  /** When the `acknowledged` message was created. Older tabs don't send it. */
-  readonly createdAt?: string | undefined
+  /** When the `acknowledged` message was created. */
+  readonly createdAt: string | undefined
 }
 
 /** Messages from the hub to a tab. `hub` identifies it, so that messages of a former hub are ignored. */
@@ -44,12 +45,14 @@ export type ToTab =
    * The reply to `hello`. If this hub is new to the tab, the tab then sends all of its subscriptions. `now` is the time
    * on the hub's monotonic clock.
    */
-  | {readonly kind: 'welcome'; readonly hub: string; readonly now?: number}
-  /** The connection's state. `aheadMs` is how far the broker's clock is ahead; hubs of older versions omit it. */
-  | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
+  | {readonly kind: 'welcome'; readonly hub: string; readonly version: string; readonly now: number}
+  /** The reply to a `hello` of another version. The hub doesn't serve that tab. */
+  | {readonly kind: 'mismatch'; readonly hub: string}
+  /** The connection's state. `aheadMs` is how far the broker's clock is ahead. */
+  | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
-  /** The reply to `refresh`, once no stream uses the old token or the new one is rejected. Older hubs don't reply. */
+  /** The reply to `refresh`, once no stream uses the old token or the new one is rejected. */
   | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable | undefined}
   /** Asks a tab to call the application's `url` or token function, since functions can't be sent to the hub. */
   | {
@@ -58,8 +61,8 @@ export type ToTab =
       readonly id: number
       readonly what: 'url' | 'token'
       readonly reason?: string | undefined
-      /** The topics of all tabs, which the tab passes to its `tokenFor` function. Hubs of older versions omit them. */
-      readonly selection?: Selection
+      /** The topics of all tabs, which the tab passes to its `tokenFor` function. */
+      readonly selection: Selection
     }
 
 /**
@@ -75,12 +78,12 @@ export type SubscriptionEvent = readonly [
 /** The client options that can be sent to the hub. Functions can't, so the hub asks a tab to call them. */
 export interface HubOptions {
   readonly hasToken: boolean
-  /** Whether the tab's tokens come from a function. Older tabs don't send it. */
-  readonly isFetched?: boolean
-  /** Whether the tab's tokens come from `tokenFor`. Older tabs don't send it. */
-  readonly hasTokenFor?: boolean
+  /** Whether the tab's tokens come from a function. */
+  readonly isFetched: boolean
+  /** Whether the tab's tokens come from `tokenFor`. */
+  readonly hasTokenFor: boolean
   /** Whether a broker has ever answered the tab, or one of its former hubs. */
-  readonly hasMetBroker?: boolean
+  readonly hasMetBroker: boolean
   /** The user's id, for brokers that require no token. */
   readonly as?: string | undefined
   readonly compress?: boolean | undefined

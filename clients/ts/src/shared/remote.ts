@@ -12,6 +12,7 @@ import {runCallback, type Subscriber} from '../subscriber.js'
 import {FETCH_CANCELLED, type TokenReason} from '../token.js'
 import type {WakeupReason} from '../wakeup.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
+import {VERSION} from './version.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
 export interface HubTransport extends Transport {
@@ -77,14 +78,14 @@ export function createHubTransport(
       if (mustRefresh) post({kind: 'refresh', token})
       mustRefresh = false
 
-      // A subscription resumes from its cursor, if it has one. `ends` asks the hub to report a topic's final message.
+      // A subscription resumes from its cursor, if it has one.
       for (const [at, {selection, from, cursor, start}] of unsent) {
         const call = start && {
           calledAt: clock.now() + hubAheadMs - start.ageMs(),
-          ...start.newest,
           acknowledged: start.newest?.id,
+          createdAt: start.newest?.createdAt,
         }
-        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, call, ends: true})
+        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, call})
       }
       unsent.clear()
     }
@@ -150,7 +151,7 @@ export function createHubTransport(
     }
   }
 
-  const resolveOption = async (what: 'url' | 'token', reason?: string, need: Need = {}): Promise<unknown> => {
+  const resolveOption = async (what: 'url' | 'token', reason: string | undefined, need: Need): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
 
@@ -191,7 +192,7 @@ export function createHubTransport(
       transport: options.transport,
       numbers: {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} as HubOptions['numbers'],
     }
-    post({kind: 'hello', options: sent})
+    post({kind: 'hello', version: VERSION, options: sent})
     return unanswered++
   }
 
@@ -258,12 +259,11 @@ export function createHubTransport(
       unanswered = 0
 
       if (message.kind === 'welcome') {
-        // Estimate the offset of the hub's clock. A hub of an older version omits `now`, but doesn't use the result
-        // either.
-        hubAheadMs = Math.max(hubAheadMs, (message.now ?? 0) - clock.now())
+        // Estimate the offset of the hub's clock.
+        hubAheadMs = Math.max(hubAheadMs, message.now - clock.now())
       } else if (message.kind === 'state') {
         // How far the broker's clock is ahead of this machine's.
-        states.aheadMs = message.aheadMs ?? 0
+        states.aheadMs = message.aheadMs
         states.hasMetBroker ||= 'url' in message.state
         states.set(unpackState(message.state))
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0

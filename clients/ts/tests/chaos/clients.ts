@@ -44,9 +44,9 @@ export async function prepareClients(release: string | undefined): Promise<Clien
   const python = (mode: string): Start =>
     inProcess(process.env['CLIENT_PYTHON'] ?? 'python3', [pathOf('actor.py'), mode], {PYTHONPATH})
   return [
-    {name: 'page', isBrowser: true, canPoll: !release, start: inTabs(files, ['/page'])},
-    {name: 'tabs', isBrowser: true, canPoll: !release, start: inTabs(files, ['/page#shared', '/page#shared'])},
-    {name: 'node', canPoll: !release, start: inProcess(process.execPath, [script])},
+    {name: 'page', isBrowser: true, canPoll: true, start: inTabs(files, ['/page'])},
+    {name: 'tabs', isBrowser: true, canPoll: true, start: inTabs(files, ['/page#shared', '/page#shared'])},
+    {name: 'node', canPoll: true, start: inProcess(process.execPath, [script])},
     {name: 'blocking', lacks: ['rows'], start: python('blocking')},
     {name: 'async', lacks: ['rows'], start: python('async')},
     {

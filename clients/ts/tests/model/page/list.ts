@@ -29,8 +29,6 @@ export class ListWatch extends Watch {
   }
 
   reload(): void {
-    // Clients before 0.6.0 can't reload.
-    if (!this.subscription.reload) return
     this.record('reload')
     this.#wantedLoad = this.#loads + 1
     this.subscription.reload()

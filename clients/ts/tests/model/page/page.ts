@@ -66,7 +66,7 @@ export class Page {
         settings.token === 'constant'
           ? tokenRoute.sign(account, -this.number, 3_600)
           : (reason) => this.#fetchToken({reason}),
-      // It takes precedence over `token`, to which clients before 0.6.0 fall back.
+      // It takes precedence over `token`.
       ...(settings.token === 'tokenFor' && {tokenFor: (request) => this.#fetchTokenFor(request)}),
       transport: settings.transport === 'polling' ? 'polling' : undefined,
       streamPerSubscription: settings.streamPerSubscription,
