@@ -8,9 +8,6 @@ import {statusIcon} from './health.js'
 import {table} from './table.js'
 import {isUp, nodeLabel, topologyDiagram} from './topology.js'
 
-/** The data format of new clusters. Only an older one is worth showing. */
-const INITIAL_FORMAT = 11
-
 /** Nodes exchange their applied offsets once a second. Messages published within this time don't count as lag. */
 const STATUS_DELAY_SECONDS = 2
 
@@ -92,9 +89,7 @@ export function clusterView() {
         lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))
       const leaderText = leader ? `node ${leader.id} leads` : 'no leader'
-      // The sample may come from an older node, which reports no format.
-      const formatText = cluster.format?.version < INITIAL_FORMAT ? ` · data format ${cluster.format.version}, for repl ${cluster.format.oldestRelease} and later` : ''
-      setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}${formatText}`)
+      setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}`)
       TILES.forEach(([, {metric}, format, more], n) => tiles[n].show(format(load[metric]), more(sample)))
       range.update(series, load)
       diagram.update(cluster, members, load.messages > 0)

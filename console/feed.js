@@ -24,7 +24,6 @@ export async function watch(handlers) {
       try {
         for await (const {data} of events(`${url}/console/feed`, {idleTimeoutMs: IDLE_TIMEOUT_MS})) {
           const sample = JSON.parse(data)
-          if (!sample.history) throw new RefusedError(200, {detail: `${url} runs an older version: open its own console.`})
           session.url = url
           urls = byPreference(url, sample.cluster.nodes)
           // In a microtask, so that an error in a view doesn't count as a lost connection.

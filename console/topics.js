@@ -93,7 +93,7 @@ export function topicsView() {
     draw()
   }
 
-  /** Apart from the list, and one request at a time: it may wait for nodes that are down, and older nodes refuse it. */
+  /** Apart from the list, and one request at a time: it may wait for nodes that are down. */
   async function countStreams(pageQuery = []) {
     if (isCounting) return
     isCounting = true

@@ -18,7 +18,7 @@ const KINDS = /** @type {const} */ ({opened: 'ok', ended: '', gap: 'warning', re
 
 /**
  * @typedef {{time: string, node: number, kind: keyof KINDS, text: string}} Entry
- * @typedef {{outcome: keyof OUTCOMES, text: string, explanation?: {headline: string, fix: string, evidence: string}}} Verdict
+ * @typedef {{outcome: keyof OUTCOMES, explanation: {headline: string, fix: string, evidence: string}}} Verdict
  * @typedef {object} Report The response of `GET /users/{user}`.
  * @property {string} id
  * @property {object[]} streams
@@ -106,10 +106,9 @@ function reportPanels() {
   }
 }
 
-/** A node of an older release sends only `text`. @param {Verdict} verdict @param {string} names */
-function explain({text, explanation}, names) {
-  const evidence = isolateListItems(inLocalTime(explanation?.evidence ?? text, names))
-  if (!explanation) return h('p', {}, ...evidence)
+/** @param {Verdict} verdict @param {string} names */
+function explain({explanation}, names) {
+  const evidence = isolateListItems(inLocalTime(explanation.evidence, names))
   return h('div', {},
     h('h2', {}, explanation.headline),
     h('p', {}, h('strong', {}, 'Fix: '), ...withInlineCode(explanation.fix)),

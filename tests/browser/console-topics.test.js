@@ -42,6 +42,20 @@ test('topics are created, found and deleted', {skip}, async (t) => {
   assert.equal((await fetch(`${node.url}/topics/a%20b%2F%C3%BC%3F`)).status, 404)
 })
 
+test('a request that a proxy sends to a wrong path is reported in the words of the node', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const wrongUrl = `${node.url}/wrong/topics`
+  const {code, detail} = await (await fetch(wrongUrl, {method: 'POST'})).json()
+  assert.equal(code, 'route-not-found')
+
+  const page = await open(t, node, '#/topics')
+  await page.route(`${node.url}/topics`, (route) => route.continue({url: wrongUrl}))
+  await press(page, 'New topic…')
+  await page.getByLabel('Name', {exact: true}).fill('news')
+  await page.getByRole('button', {name: 'Create'}).click()
+  await page.getByRole('dialog').getByText(detail.split('`')[0]).waitFor()
+})
+
 test('only the settings that were edited are changed', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.create('visits')
