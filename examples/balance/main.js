@@ -1,5 +1,6 @@
 import {createReadStream} from 'node:fs'
 import {createServer} from 'node:http'
+import {json} from 'node:stream/consumers'
 
 import {Demo} from './demo.js'
 
@@ -27,16 +28,10 @@ async function respond(request, response) {
   let body = {}
   // `patienceMs` is how long to retry.
   if (request.method === 'GET' && request.url === '/state') body = await demo.state({patienceMs: 1_000})
-  else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await readJson(request))
+  else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await json(request))
   else response.statusCode = 404
   response.setHeader('Content-Type', 'application/json')
   response.end(JSON.stringify(body))
-}
-
-async function readJson(request) {
-  let text = ''
-  for await (const chunk of request) text += chunk
-  return JSON.parse(text)
 }
 
 const server = createServer((request, response) => {

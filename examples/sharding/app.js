@@ -1,6 +1,7 @@
 import {createReadStream, readdirSync} from 'node:fs'
 import {createServer} from 'node:http'
 import {extname} from 'node:path'
+import {json} from 'node:stream/consumers'
 
 import {CHANNELS} from './people.js'
 
@@ -50,9 +51,7 @@ export function createApp(demo) {
 /** Pages of other origins can't send this content type (CORS). */
 async function readJson(request) {
   if (request.headers['content-type'] !== 'application/json') throw new Error('This takes JSON only.')
-  let text = ''
-  for await (const chunk of request) text += chunk
-  return JSON.parse(text)
+  return json(request)
 }
 
 function filesOf(path, folder) {

@@ -8,11 +8,13 @@ import test from 'node:test'
 import {Accounts} from '../../examples/chat/server/accounts.js'
 import {createApp} from '../../examples/chat/server/app.js'
 import {Broker as BrokerClient} from '../../examples/chat/server/broker.js'
-import {Tokens} from '../../examples/chat/server/tokens.js'
 import {Broker} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
-import {browse, hold, skip} from './support/page.js'
+import {browse, hold, skip as noBrowser} from './support/page.js'
 import {until} from './support/until.js'
+
+const skip = noBrowser || process.env.NO_CHAT || false
+const {Tokens} = skip ? {} : await import('../../examples/chat/server/tokens.js')
 
 const SECRET = '0123456789abcdef'.repeat(4)
 const PASSWORD = 'correct horse'
@@ -33,7 +35,7 @@ class Chat {
     chat.add = async () => chat.nodes.push(await Broker.start(t, '--join', first.peer, ...args))
     for (let n = 0; n < 2; n++) await chat.add()
     const tokens = new Tokens(SECRET)
-    const headers = {Authorization: `Bearer ${tokens.sign({sub: 'test', repl: {admin: true}}, 600)}`}
+    const headers = {Authorization: `Bearer ${await tokens.forBroker({subject: 'test', admin: true})}`}
     chat.cluster = async (node = first) => (await fetch(`${node.url}/cluster`, {headers})).json()
     await chat.waitForVoters(3)
 
@@ -318,4 +320,12 @@ test('the chat fits a phone, and shows the cluster', {skip}, async (t) => {
   await until('a leader', async () => /leader/.test(await ada.page.textContent('#nodes')))
   await ada.page.click('#info button')
   await ada.page.locator('#info').waitFor({state: 'hidden'})
+})
+
+test('the chat accepts only its own sessions, until they expire', {skip}, async () => {
+  const tokens = new Tokens(SECRET)
+  assert.equal(await tokens.userOf(await tokens.forSession('ada', 60)), 'ada')
+
+  const others = [tokens.forBroker({subject: 'ada'}), tokens.forSession('ada', 0), new Tokens('x'.repeat(32)).forSession('ada', 60)]
+  for (const other of others) assert.equal(await tokens.userOf(await other), undefined)
 })

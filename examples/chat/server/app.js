@@ -55,7 +55,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     },
     'POST /sign-out': async () => ({cookie: cookie('', 0)}),
     'GET /session': async ({user}) => ({body: {user, brokers}}),
-    'GET /token': async ({user}) => ({body: {token: tokens.sign(pageClaims(user), TOKEN_SECONDS)}}),
+    'GET /token': async ({user}) => ({body: {token: await pageToken(user)}}),
     'GET /people': async () => ({body: {people: accounts.names()}}),
     'POST /rooms': async ({body}) => {
       await broker.createRoom(validName(body.room))
@@ -64,10 +64,10 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   }
   const publicRoutes = new Set(['POST /sign-up', 'POST /sign-in', 'POST /sign-out'])
 
-  function signedIn(name) {
+  async function signedIn(name) {
     return {
       body: {user: name, brokers},
-      cookie: cookie(tokens.sign({sub: name, use: 'session'}, SESSION_SECONDS), SESSION_SECONDS),
+      cookie: cookie(await tokens.forSession(name, SESSION_SECONDS), SESSION_SECONDS),
     }
   }
 
@@ -76,11 +76,11 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   }
 
   /** The user of the session cookie. Tokens for the broker are not accepted. */
-  function userOf(request) {
+  async function userOf(request) {
     const cookies = (request.headers.cookie ?? '').split('; ')
     const found = cookies.find((cookie) => cookie.startsWith(`${COOKIE}=`))
-    const claims = found && tokens.verify(found.slice(COOKIE.length + 1))
-    return claims?.use === 'session' && accounts.has(claims.sub) ? claims.sub : undefined
+    const user = found && (await tokens.userOf(found.slice(COOKIE.length + 1)))
+    return accounts.has(user) ? user : undefined
   }
 
   async function respond(request, response) {
@@ -88,7 +88,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     const route = `${request.method} ${pathname}`
     const handler = routes[route]
     if (!handler) return sendFile(request, response, pathname)
-    const user = userOf(request)
+    const user = await userOf(request)
     if (!user && !publicRoutes.has(route)) throw new HttpError(401, 'Sign in first.')
     const {status = 200, body = {}, cookie} = await handler({user, body: await readJson(request)})
     if (cookie) response.setHeader('Set-Cookie', cookie)
@@ -107,9 +107,10 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   })
 
   /** The rights of a page: to use rooms and typing notices, to read the user's own inbox, and to watch presence. */
-  function pageClaims(user) {
+  function pageToken(user) {
     const topics = ['room:*', 'typing:*']
-    return {sub: user, repl: {publish: topics, subscribe: [...topics, `inbox:${user}`], presence: ['*']}}
+    const rights = {publish: topics, subscribe: [...topics, `inbox:${user}`], presence: '*'}
+    return tokens.forBroker({subject: user, expiresIn: TOKEN_SECONDS, ...rights})
   }
 
   function sendFile(request, response, path) {

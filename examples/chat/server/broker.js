@@ -8,8 +8,8 @@ export class Broker {
   #client
 
   constructor(urls, tokens) {
-    const claims = {sub: 'chat', repl: {manage: ['room:*', 'typing:*']}}
-    this.#client = createClient({url: urls, token: () => tokens.sign(claims, 3600)})
+    const token = () => tokens.forBroker({subject: 'chat', manage: ['room:*', 'typing:*']})
+    this.#client = createClient({url: urls, token})
   }
 
   /** Creates a room, and its topic for typing notices, which keeps them long enough for a page that polls. No user can end either. */

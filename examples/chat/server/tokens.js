@@ -1,37 +1,39 @@
-import {createHmac, timingSafeEqual} from 'node:crypto'
+import {SignJWT, jwtVerify} from 'jose'
 
-const HEADER = encode({alg: 'HS256', typ: 'JWT'})
+import {signToken} from '../../../clients/ts/dist/server/index.js'
 
-/** Signs and verifies JWTs (RFC 7519, HS256). */
+/** Tells a session apart from a token for the broker, which is signed with the same secret. */
+const SESSION_AUDIENCE = 'chat-session'
+
+/** Signs tokens for the broker, and signs and verifies session cookies. */
 export class Tokens {
   #secret
 
+  /** @param {string} secret */
   constructor(secret) {
-    this.#secret = secret
+    this.#secret = new TextEncoder().encode(secret)
   }
 
-  /** Signs a token that is valid for this many seconds. Without `iat`, an earlier revocation of its user would apply to it. */
-  sign(claims, seconds) {
-    const now = Math.floor(Date.now() / 1000)
-    const body = `${HEADER}.${encode({...claims, iat: now, exp: now + seconds})}`
-    return `${body}.${this.#signature(body)}`
+  /** @param {import('../../../clients/ts/dist/server/index.js').TokenOptions} options */
+  forBroker(options) {
+    return signToken(this.#secret, options)
   }
 
-  /** Returns the claims of a valid token. */
-  verify(token) {
-    const at = token.lastIndexOf('.')
-    const body = token.slice(0, at)
-    const [actual, expected] = [token.slice(at + 1), this.#signature(body)].map((text) => Buffer.from(text))
-    if (actual.length !== expected.length || !timingSafeEqual(actual, expected)) return undefined
-    const claims = JSON.parse(Buffer.from(body.split('.')[1], 'base64url').toString())
-    return claims.exp * 1000 > Date.now() ? claims : undefined
+  /** @param {string} user @param {number} seconds How long the session lasts. */
+  forSession(user, seconds) {
+    return new SignJWT()
+      .setProtectedHeader({alg: 'HS256'})
+      .setSubject(user)
+      .setAudience(SESSION_AUDIENCE)
+      .setIssuedAt()
+      .setExpirationTime(`${seconds}s`)
+      .sign(this.#secret)
   }
 
-  #signature(body) {
-    return createHmac('sha256', this.#secret).update(body).digest('base64url')
+  /** Returns the user of a valid session, and otherwise `undefined`. @param {string} session */
+  async userOf(session) {
+    const options = {algorithms: ['HS256'], audience: SESSION_AUDIENCE}
+    const verified = await jwtVerify(session, this.#secret, options).catch(() => undefined)
+    return verified?.payload.sub
   }
-}
-
-function encode(value) {
-  return Buffer.from(JSON.stringify(value)).toString('base64url')
 }
