@@ -4,6 +4,8 @@ pub(crate) mod codec;
 mod command;
 pub(super) mod encoding;
 mod entry;
+#[cfg(test)]
+mod entry_tests;
 mod format;
 mod outcome;
 #[cfg(test)]

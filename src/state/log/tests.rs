@@ -1,5 +1,5 @@
-//! If one of these fails, existing logs can no longer be read, or nodes no longer understand each other. The tests of
-//! `compat::state` hold the commands of formats 6 to 8.
+//! If one of these fails, existing logs can no longer be read, or nodes no longer understand each other. The commands
+//! of formats 6 to 8 are in `entry_tests`.
 
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply, codec, serialize_outcomes};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};

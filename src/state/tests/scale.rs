@@ -17,7 +17,8 @@ use crate::state::log::Command;
 use crate::state::topics::dropped_tombstones::DroppedTombstones;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::{
-    DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, Search, TOMBSTONES_MAX, WantedMessages,
+    DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, PageLimit, Search, TOMBSTONES_MAX,
+    WantedMessages,
 };
 
 fn pattern(text: &str) -> Pattern {
@@ -380,6 +381,22 @@ fn summaries_of_dropped_tombstones_are_bounded_in_number_if_each_tenant_has_name
 
     assert!(dropped.summaries.len() <= 4_000, "{}", dropped.summaries.len());
     assert!(deleted.iter().all(|(name, last)| dropped.last_position_for_name(name) >= *last));
+}
+
+#[test]
+fn a_page_ends_at_its_limit_of_messages_or_bytes_but_is_never_empty() {
+    let mut machine = Machine::new();
+    apply(&mut machine, 0, ["a", "b", "a", "b"].map(|topic| publish(topic, None)));
+    let unread = scan_history(&machine, &matching("*"), WantedMessages::After(Position::ZERO)).unread;
+    let refs = locate_all(&machine, unread, machine.position());
+    let read = |messages, bytes| {
+        let page = machine.read_refs(&refs, PageLimit { messages, bytes });
+        (page.slots.iter().map(|source| source.position().get()).collect::<Vec<_>>(), page.more)
+    };
+
+    assert_eq!(read(4, u64::MAX), (vec![1, 2, 3, 4], false));
+    assert_eq!(read(2, u64::MAX), (vec![1, 2], true));
+    assert_eq!(read(4, 0), (vec![1], true));
 }
 
 #[test]
