@@ -63,7 +63,6 @@ mod backoff;
 pub mod broker;
 pub mod cli;
 pub mod client;
-mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod consensus;
@@ -104,6 +103,3 @@ mod token_buckets;
 #[doc(hidden)]
 pub mod trace;
 mod webhook;
-
-#[doc(hidden)]
-pub use crate::compat::root::*;

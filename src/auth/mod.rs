@@ -49,4 +49,3 @@ pub(crate) use self::token_rules::TokenRules;
 pub(crate) use self::user_templates::{Omission, UserTemplates};
 pub(crate) use self::verifier::RefusedToken;
 pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenPolicy, TokenVerifier};
-pub use crate::compat::auth::*;

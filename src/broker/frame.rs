@@ -13,7 +13,6 @@ use serde::{Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::Cut;
-pub use crate::compat::frame::*;
 use crate::domain::{Cursor, Epoch, MemberData, Message, Position, Timestamp, TopicName, UserId};
 use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};

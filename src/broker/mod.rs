@@ -83,7 +83,6 @@ pub(crate) use write_group::Sink;
 use self::flush_timer::FlushTimerJob;
 use self::registry::Registry;
 use self::stats::Counters;
-pub use crate::compat::broker::*;
 use crate::domain::{Epoch, Position, Selection, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::mercure::StreamFilter;

@@ -44,7 +44,6 @@ pub(crate) use self::start::Start;
 pub use self::status_stream::{StatusEvent, StatusStream};
 pub(crate) use self::subscription::Step;
 pub use self::subscription::{Event, Message, Subscription};
-pub use crate::compat::client::*;
 use crate::proxy;
 // Why a TLS handshake failed.
 #[doc(inline)]

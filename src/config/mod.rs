@@ -51,8 +51,6 @@ pub use template::template;
 pub use types::{LogFormat, Size, duration, size};
 pub(crate) use value::switch;
 
-pub use crate::compat::config::*;
-
 impl Config {
     /// Reads the configuration from flags, from variables such as `REPL_DATA_DIR`, and from the file that one of them names.
     ///

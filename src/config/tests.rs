@@ -208,17 +208,6 @@ fn a_wrong_separator_in_a_claim_rule_or_between_audiences_gets_a_warning() {
     assert_eq!(try_load("", args).expect("valid").all_warnings(), [""; 0]);
 }
 
-#[test]
-#[allow(deprecated, reason = "the old names keep working")]
-fn the_released_settings_refuse_what_they_would_drop() {
-    let load_with = |name: &str, value: &str| {
-        load([], [("REPL_TOKEN_KEY_FILE".into(), "k".into()), (name.into(), value.into())])
-            .map(|loaded| loaded.settings)
-    };
-    assert_eq!(load_with("REPL_TOKEN_AUDIENCE", "a,b").expect("valid").token_audience.as_deref(), Some("a,b"));
-    assert!(load_with("REPL_TOKEN_AUDIENCE", r#"["a","b"]"#).is_err());
-    assert!(load_with("REPL_TOKEN_REJECT_CLAIM", "client_id").is_err());
-}
 
 #[test]
 fn rejected_claims_must_be_well_formed_and_need_a_key() {

@@ -103,7 +103,6 @@ use self::types::{LogId, NodeKind, Raft, RaftNode};
 pub use self::transport::wire::Expelled;
 use self::transport::wire::SnapshotOffer;
 use crate::broker::Producer;
-pub use crate::compat::consensus::*;
 use crate::domain::{LogIndex, NodeId};
 use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;

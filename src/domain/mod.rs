@@ -79,5 +79,3 @@ pub(crate) use topic_settings::{EndPermission, Ending, EndingChange};
 pub use topic_settings::{Expiry, Retention, RetentionChange};
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
-
-pub use crate::compat::domain::*;

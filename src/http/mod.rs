@@ -79,7 +79,6 @@ pub(crate) use self::serve::{ClientPort, serve_behind_proxies};
 pub use self::server::Limits;
 pub use self::startup_gate::StartupGate;
 use crate::auth::TokenVerifier;
-pub use crate::compat::http::*;
 pub use crate::forward_auth::ForwardAuth;
 use crate::node::Node;
 

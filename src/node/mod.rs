@@ -109,7 +109,6 @@ pub use self::write::Stored;
 use self::write::Writer;
 pub(crate) use self::write::batches::{BatchError, OutboxPublishError};
 use crate::broker::{Broker, BrokerStats};
-pub use crate::compat::node::*;
 use crate::task::{Latch, Supervisor};
 use crate::token_buckets::TokenBuckets;
 // `Expelled` is the reason why the cluster rejects a node.

@@ -52,5 +52,3 @@ pub use refusal::Refusal;
 pub use secret::{Secret, SecretError};
 pub(crate) use send_gate::SendGate;
 pub use server::{Connection, Replier, Request, ResponseTooLarge};
-
-pub use crate::compat::rpc::*;

@@ -98,11 +98,11 @@ impl From<NodeError> for RunError {
     }
 }
 
-pub(crate) fn hint(error: &io::Error) -> &'static str {
+fn hint(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::AddrInUse { ": is another broker already running?" } else { "" }
 }
 
-pub(crate) fn socket_hint(error: &io::Error) -> &'static str {
+fn socket_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => ": another process is listening there",
         io::ErrorKind::AlreadyExists => ": the path exists and is not a socket",

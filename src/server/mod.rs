@@ -42,7 +42,6 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 pub use self::error::RunError;
-pub(crate) use self::error::{hint, socket_hint};
 use self::host::Host;
 pub use self::keys::KeysError;
 pub(crate) use self::keys::{LoadedVerifier, load_verifier};
@@ -55,7 +54,6 @@ use self::reporter::{Reporter, report_start};
 use self::shutdown::{stop_tasks, wait_for};
 pub use self::startup_report::{ServerEvent, StartupReport};
 use self::tls::Certificates;
-pub use crate::compat::server::*;
 use crate::config::{ClusterSecret, Config, ConfigError};
 use crate::http::{self, Api};
 pub(crate) use crate::node::remedy::Remedy;

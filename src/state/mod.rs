@@ -84,5 +84,4 @@ pub use topics::tombstones::TOMBSTONES_MAX;
 pub use topics::topic::TopicId;
 pub(crate) use topics::unindexed::UnindexedTopics;
 
-pub use crate::compat::state::*;
 pub use crate::domain::topic_settings::POLICIES_MAX;

@@ -27,5 +27,3 @@ pub(crate) use store::{
     DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, SalvagedStore, Staging, VirtualExport,
     disk_bytes_for_import,
 };
-
-pub use crate::compat::storage::*;

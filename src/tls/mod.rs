@@ -34,7 +34,6 @@ pub(crate) use self::mutual::is_certificate_error;
 pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};
 pub use self::pem::expires;
 pub(crate) use self::socket::{Handshake, TlsSocket};
-pub use crate::compat::tls::*;
 
 /// The crypto provider for all connections, independent of the default of the process.
 fn provider() -> Arc<CryptoProvider> {

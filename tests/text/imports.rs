@@ -121,30 +121,6 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("main", &["cli"]),
-    (
-        "compat",
-        &[
-            "task",
-            "domain",
-            "text",
-            "histogram",
-            "trace",
-            "auth",
-            "config",
-            "logging",
-            "state",
-            "storage",
-            "broker",
-            "tls",
-            "rpc",
-            "consensus",
-            "node",
-            "http",
-            "peer",
-            "server",
-            "client",
-        ],
-    ),
 ];
 
 /// Any module may import it in its tests.
@@ -153,7 +129,7 @@ const FOR_TESTS: &str = "fuzz";
 /// Which modules may use an external crate. This keeps each crate replaceable.
 const OWNERS: &[(&str, &[&str])] = &[
     ("anyhow", &["cli", "main"]),
-    ("axum", &["http", "compat"]),
+    ("axum", &["http"]),
     ("clap", &["cli"]),
     ("clap_complete", &["cli"]),
     ("flate2", &["http"]),
@@ -166,7 +142,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("pulldown_cmark", &["http"]),
     ("regex", &["mercure"]),
-    ("reqwest", &["dns", "proxy", "forward_auth", "webhook", "server", "client", "compat"]),
+    ("reqwest", &["dns", "proxy", "forward_auth", "webhook", "server", "client"]),
     ("rustls", &["tls"]),
     ("rustls_native_certs", &["tls"]),
     ("sled", &["storage"]),
@@ -201,7 +177,7 @@ fn check_imports(file: &str, module: &str, code: &str) -> Violations {
     let mut violations = Vec::new();
     for (at, import) in imports(code).into_iter().chain(imports_by_parent(code, depth(file))) {
         let is_allowed = import == module || import == FOR_TESTS || allowed.contains(&import);
-        if !is_allowed && !reexports_old_names(file, code, at) {
+        if !is_allowed {
             violations.push((at, format!("`{module}` must not import `{import}`")));
         }
     }
@@ -216,12 +192,6 @@ fn check_imports(file: &str, module: &str, code: &str) -> Violations {
         }
     }
     violations
-}
-
-/// Whether the path at this offset is the one upward import that a module may have: the re-export of its own old names.
-fn reexports_old_names(file: &str, code: &str, at: usize) -> bool {
-    let name = file.trim_end_matches("/mod.rs").trim_end_matches(".rs").rsplit('/').next().unwrap_or_default();
-    code[..at].ends_with("pub use ") && code[at..].starts_with(&format!("crate::compat::{name}::*;"))
 }
 
 /// The top-level module that a file belongs to. `None` for the root of the crate.
@@ -334,15 +304,6 @@ fn a_downward_import_passes() {
     check_sample(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
     check_sample(check, "src/lib.rs", "pub mod http;", &[]);
     check_sample(check, "tests/it/commands/usage.rs", "use repl::server::Started;", &[]);
-}
-
-#[test]
-fn a_module_may_reexport_only_the_compat_submodule_of_the_same_name() {
-    let violation = "src/state/mod.rs:1: `state` must not import `compat`";
-    check_sample(check, "src/state/mod.rs", "pub use crate::compat::state::*;", &[]);
-    check_sample(check, "src/broker/frame.rs", "pub use crate::compat::frame::*;", &[]);
-    check_sample(check, "src/state/mod.rs", "pub use crate::compat::node::*;", &[violation]);
-    check_sample(check, "src/state/mod.rs", "use crate::compat::state::Hole;", &[violation]);
 }
 
 #[test]

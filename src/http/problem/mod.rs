@@ -279,8 +279,6 @@ impl IntoResponse for Problem {
 
         let mut response = Response::new(Body::from(problem.body()));
         *response.status_mut() = code.status();
-        // Attach the public form of the error code, since programs that embed this crate may read it from the response.
-        response.extensions_mut().insert(problem.code());
         // Attach the problem itself, so that logging, metrics and the Mercure hub can inspect it without parsing the
         // body.
         response.extensions_mut().insert(problem);

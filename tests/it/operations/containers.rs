@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use repl::config::{Fallback, SETTINGS, Settings, duration};
+use repl::config::{Fallback, SETTINGS, duration};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -85,15 +86,21 @@ fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
     value.pointer(pointer).and_then(Value::as_array).unwrap_or_else(|| panic!("no list at {pointer} of {value}"))
 }
 
+fn default_of(field: &str) -> &'static str {
+    let setting = SETTINGS.iter().find(|setting| setting.field == field).expect("a setting");
+    let Fallback::Value(default) = setting.fallback else { panic!("{field} has no default") };
+    default
+}
+
 fn drain_window() -> Duration {
-    let longest = SETTINGS.iter().find(|setting| setting.field == "drain_window_max").expect("a setting");
-    let Fallback::Value(longest) = longest.fallback else { panic!("it has a default") };
-    duration(longest).expect("a time").max(Settings::default().drain_window)
+    let time = |field| duration(default_of(field)).expect("a time");
+    time("drain_window_max").max(time("drain_window"))
 }
 
 /// The default ports for clients and for nodes.
 fn ports() -> [u16; 2] {
-    [Settings::default().listen.port(), Settings::PEER_PORT]
+    let port = default_of("listen").parse::<SocketAddr>().expect("an address").port();
+    [port, port + 1]
 }
 
 #[test]
@@ -366,7 +373,7 @@ fn pod_memory_covers_the_connection_limit_and_the_autoscaler_targets_at_most_hal
     let [deployment, scaler] = objects("autoscaling.yaml", ["Deployment", "HorizontalPodAutoscaler"]);
     assert_eq!(text(&scaler, "/spec/metrics/0/pods/metric/name"), "repl_http_streams");
     let target_streams = 1_000 * number(text(&scaler, "/spec/metrics/0/pods/target/averageValue"), "k");
-    let connections = repl::http::Limits::default().connections_max as u64;
+    let connections = number(default_of("max_connections"), "");
     for owner in [set, deployment] {
         let container = &owner["spec"]["template"]["spec"]["containers"][0];
         let limit = list(container, "/env").iter().find(|variable| variable["name"] == "REPL_MAX_CONNECTIONS");

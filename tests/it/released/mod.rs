@@ -7,11 +7,7 @@
 //!   Mercure updates if it had any.
 //!
 //! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
-//!
-//! [`api`] does the same for programs: it names all that the crate has made public. a622645, b8a3ba02, eeb29e85,
-//! 8a4598d2 and a54dd2e7 added nothing to that.
 
-mod api;
 mod old_rules;
 mod recorded;
 
