@@ -208,7 +208,6 @@ fn a_wrong_separator_in_a_claim_rule_or_between_audiences_gets_a_warning() {
     assert_eq!(try_load("", args).expect("valid").all_warnings(), [""; 0]);
 }
 
-
 #[test]
 fn rejected_claims_must_be_well_formed_and_need_a_key() {
     let with_key = |file: &str, args: &str| settings(file, &format!("--token-key-file=k {args}"));

@@ -43,8 +43,7 @@ mod transport;
 pub(crate) mod types;
 
 use std::collections::BTreeMap;
-use std::io::{self, Seek as _};
-use std::path::PathBuf;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -108,13 +107,11 @@ use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
 use crate::state::eviction::OmittedRecords;
 use crate::storage::{Log, LogFailure, LogMetrics, VirtualExport};
-use crate::task::{self, Supervisor};
+use crate::task::Supervisor;
 
 /// Consensus could not be started.
 #[derive(Debug, Error)]
 pub enum StartError {
-    #[error("the directory for snapshots could not be prepared")]
-    Exports(#[source] io::Error),
     #[error("invalid election timing: {0}")]
     Timing(String),
     /// This node must stop: another process is running with its id.
@@ -161,7 +158,6 @@ struct Inner {
     entries: LogStorage,
     /// Cancelled once a leader has [contradicted](divergence) this node's history.
     diverged: CancellationToken,
-    export_dir: PathBuf,
     timing: Timing,
     /// Held while a snapshot is fetched and installed, so that only one installation runs at a time.
     snapshot_install_lock: tokio::sync::Mutex<SnapshotReceiver>,
@@ -211,14 +207,12 @@ impl Consensus {
             key_window: dedup_window,
             quotas,
             checkpoint,
-            export_dir,
             incoming_dir,
         } = options;
 
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
         let Recovered { log, store, machine, checkpoint_meta } = recovered;
         let replica = Replica::new(machine, checkpoint_meta, store);
-        std::fs::create_dir_all(&export_dir).map_err(StartError::Exports)?;
 
         let exports = SnapshotExports::default();
         let clock = LogClock::new(replica.clone());
@@ -287,7 +281,6 @@ impl Consensus {
             log,
             entries,
             diverged: CancellationToken::new(),
-            export_dir,
             timing,
             snapshot_install_lock: SnapshotReceiver::new(incoming_dir).into(),
             membership_lock: tokio::sync::Mutex::default(),
@@ -460,22 +453,6 @@ impl Consensus {
             self.checkpoint(purged).await;
         }
         exports.offer_verified(replica, purged).await
-    }
-
-    /// Writes everything that is applied here to an unnamed file.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
-    pub async fn back_up(&self) -> Result<std::fs::File, SnapshotError> {
-        let export = self.export().await?;
-        let dir = self.inner.export_dir.clone();
-        let write = move || {
-            let mut file = tempfile::tempfile_in(dir)?;
-            export.write_to(&mut file)?;
-            file.rewind()?;
-            Ok(file)
-        };
-        task::spawn_blocking(write).await.expect("an export never panics")
     }
 
     /// Exports everything that this node has applied. It needs disk space only for a checkpoint.

@@ -51,8 +51,6 @@ pub struct Options {
     /// Size limits of the replicated state, if this node is the leader.
     pub quotas: Quotas,
     pub checkpoint: CheckpointOptions,
-    /// Directory of the files that [`super::Consensus::back_up`] returns.
-    pub export_dir: PathBuf,
     /// Directory of the snapshots received from other nodes.
     pub incoming_dir: PathBuf,
 }

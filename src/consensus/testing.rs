@@ -58,7 +58,6 @@ pub(super) async fn start_first_node_on(
         key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         checkpoint: CheckpointOptions::default(),
-        export_dir: dir.join("export"),
         incoming_dir,
     };
     let tasks = Supervisor::default();

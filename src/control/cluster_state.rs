@@ -79,8 +79,6 @@ pub(crate) struct Member {
     /// The number of open streams, or of connections if the node's release doesn't report streams.
     pub(crate) streams: u64,
     pub(crate) disk: Option<DiskReading>,
-    /// The newest data format that the node has said it can read. The value may be from before a restart.
-    pub(crate) reported_format: Option<u8>,
 }
 
 /// Whether a node responds.
@@ -193,7 +191,6 @@ impl Member {
             lag: 0,
             streams: 0,
             disk: None,
-            reported_format: None,
         }
     }
 

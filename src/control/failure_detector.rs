@@ -227,7 +227,6 @@ impl Peer {
         let Some(Reply { status, report, newest, written_bytes }) = &self.reply else { return };
         member.status = Some(Arc::clone(status));
         member.report.clone_from(report);
-        member.reported_format = Some(status.format);
         member.lag = newest.get().saturating_sub(status.position.get());
 
         let counters = report.as_ref().and_then(|report| report.counters.as_ref());

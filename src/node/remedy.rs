@@ -37,7 +37,7 @@ impl Remedy {
             NodeError::Log(LogError::Version { .. }) | NodeError::Start(StartError::Storage(_)) => {
                 Self::UseOtherRelease
             }
-            NodeError::Log(_) | NodeError::Start(StartError::Exports(_)) => Self::FixVolume,
+            NodeError::Log(_) => Self::FixVolume,
             NodeError::LogMissing { .. } | NodeError::IdentityMissing { .. } => Self::of_damage(data_dir),
             NodeError::Recovery(error) => Self::of_checkpoint(error, data_dir),
             NodeError::Start(StartError::Timing(_) | StartError::Expelled(_))

@@ -62,9 +62,10 @@ pub(super) fn command() -> Command {
                 .about("Stop a node after moving its clients to other nodes, as SIGTERM does")
                 .arg(node("Id of the node [default: the node that uses --data-dir]")),
         )
-        .subcommand(Command::new("upgrade-format").about(
-            "Upgrade to the newest data format now. Older releases can't read it, so rollback is no longer possible",
-        ))
+        .subcommand(
+            Command::new("upgrade-format")
+                .about("Upgrade to the newest data format, which rules out a rollback to releases that can't read it"),
+        )
         .mut_subcommands(|command| command.arg(output::argument()))
 }
 

@@ -265,6 +265,9 @@ pub enum Expelled {
          with an empty data directory, so that it joins under a new id"
     )]
     Doubled { address: String },
+    /// The node can't read the cluster's data format.
+    #[error("this node is too old to join a cluster with data format {format}: upgrade it to repl {release} or later")]
+    TooOld { format: u8, release: String },
 }
 
 /// A snapshot that other nodes can read.

@@ -27,7 +27,8 @@ impl From<WriteError> for Problem {
             }
             WriteError::NotUpgraded { nodes } => Self::of(
                 ErrorCode::NotUpgraded,
-                "Nothing was written. Upgrade the nodes that `nodes` lists, or start them, and try again.",
+                "Nothing was written. Upgrade or start the nodes that `nodes` lists, run `repl cluster upgrade-format`, \
+                 and try again.",
             )
             .with("nodes", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>()),
             WriteError::Unknown { waited } => Self::of(

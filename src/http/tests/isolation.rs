@@ -31,14 +31,6 @@ async fn only_a_user_with_the_manage_permission_can_close_an_inbox() {
 }
 
 #[tokio::test]
-async fn setting_the_default_end_permission_does_not_raise_the_data_format() {
-    let api = Api::with_node(Options::default(), |settings| settings.admits_old_releases = true).await;
-    api.post("/topics", r#"{"name":"open"}"#).await;
-    assert_eq!(api.patch("/topics/open", r#"{"endPermission":"publish"}"#).await.status.as_u16(), 200);
-    assert_eq!(api.app().node.consensus().replica().read(|machine| machine.format().get()), 6);
-}
-
-#[tokio::test]
 async fn a_topic_or_its_policy_can_require_the_manage_permission_for_closing_it() {
     let api = Api::with_auth(&["open", "patched", "bulk:1"]).await;
     let (manager, writer) = (token(&["**"], &[], &["**"], true), token(&["**"], &[], &[], false));

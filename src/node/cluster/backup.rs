@@ -65,17 +65,6 @@ struct BackupReadState {
 pub(in crate::node) struct Backups(Mutex<Vec<Weak<Mutex<BackupReadState>>>>);
 
 impl Node {
-    /// Writes a backup of this node's applied state to an anonymous temporary file.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
-    pub async fn back_up(&self) -> Result<tokio::fs::File, SnapshotError> {
-        if self.read_barrier(Instant::now() + LEADER_REQUEST_TIMEOUT).await.is_ok() {
-            self.apply_expiry().await;
-        }
-        Ok(tokio::fs::File::from_std(self.inner.consensus.back_up().await?))
-    }
-
     /// Begins a backup. If there is a leader, it first waits until this node has caught up. A node with a damaged store
     /// refuses, unless it is the only node.
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {

@@ -233,8 +233,8 @@ pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
-/// Asks the cluster to admit a new node as an ephemeral node. The error lists the members that aren't known to support
-/// that. Older versions don't respond.
+/// Asks the cluster to admit a new node as an ephemeral node. Only 0.9.0 sends the error, in a cluster
+/// below data format 11. It lists the members that haven't reported their format.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinEphemeral {
     pub(crate) member: ClusterNode,

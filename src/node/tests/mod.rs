@@ -57,7 +57,6 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
         user_history_bytes: 1024 * 1024,
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
-        admits_old_releases: false,
         is_temporary: false,
         is_ephemeral: false,
         ephemeral_timeout: Duration::MAX,

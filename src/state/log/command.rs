@@ -109,7 +109,7 @@ pub(crate) enum Command {
     Tick,
     /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
     RecordDigest,
-    /// Raises the data format to version 9 or higher, which enables that version's rules.
+    /// Raises the data format to a version, but at least to 9, which enables that version's rules.
     Upgrade(FormatVersion),
     /// Evicts some idempotency keys if all topics together have more than `total_max`.
     EvictIdempotencyKeys {
@@ -195,10 +195,6 @@ impl EncodedCommand {
     #[must_use]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
-    }
-
-    pub(crate) fn format(&self) -> FormatVersion {
-        self.format_and_body().0
     }
 
     /// The format version, and the bytes after it: an entry has one version for all of its commands.

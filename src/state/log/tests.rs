@@ -58,7 +58,7 @@ fn the_encoding_of_format_version_9_is_stable() {
 fn the_encoding_of_format_version_10_is_stable() {
     let joined = vec![PresenceEntry { topic: name("a"), user: UserId::parse("b").expect("a user"), data: None }];
     let expected: [(Command, &[u8]); 2] = [
-        (Command::Upgrade(FormatVersion::MISSING_TOPICS), &[10, 16]),
+        (Command::Upgrade(FormatVersion::V10), &[10, 16]),
         (Command::JoinMissingTopics { node: NodeId::new(2), joined }, &[10, 17, 2, 1, 1, b'a', 1, b'b', 0]),
     ];
     for (command, bytes) in expected {
@@ -72,7 +72,7 @@ fn the_encoding_of_format_version_11_is_stable() {
     let (topic, messages, first) = (name("a"), vec![line().message], WriterSeq::new(7));
     let limits = Limits { members: 1, tickets: 2, revocations: 3, subscriptions: 4 };
     let expected: [(Command, &[u8]); 3] = [
-        (Command::Upgrade(FormatVersion::WRITER_SEQ), &[11, 18]),
+        (Command::Upgrade(FormatVersion::V11), &[11, 18]),
         (Command::SetLimits(limits), &[11, 20, 1, 2, 3, 4]),
         (
             Command::PublishWithWriterSeq { topic, messages, create: None, first },
@@ -90,16 +90,6 @@ fn a_settings_extension_around_an_unsupported_or_nested_command_fails_to_parse()
     let nested = [[9].as_slice(), &[15, 2].repeat(100_000)].concat();
     for bytes in [vec![9, 15, 2, 5, 0, 0, 0], nested] {
         assert!(EncodedCommand::parse(bytes.into()).is_err());
-    }
-}
-
-#[test]
-fn setting_a_default_value_does_not_raise_the_format_version() {
-    let end = EndingChange { permission: Some(EndPermission::Publish), after_seconds: Some(None) };
-    let change = SettingsChange { expiry: Some(Expiry::Never), end, presence_log: Some(None), ..Default::default() };
-    for format in [FormatVersion::FIRST, FormatVersion::POLICIES, FormatVersion::V9] {
-        let change = format.omit_unsupported_defaults(change.clone());
-        assert_eq!(Command::ChangeTopic { name: name("a"), change }.format(), format);
     }
 }
 

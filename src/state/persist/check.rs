@@ -224,7 +224,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> RowCursor<I> {
                     if let TopicRef::Existing(id) = member.topic {
                         with_members.insert(id);
                     } else {
-                        ensure(format >= FormatVersion::MISSING_TOPICS, Inconsistency::Presence)?;
+                        ensure(format >= FormatVersion::V10, Inconsistency::Presence)?;
                     }
                 }
                 RowKey::Policy(number) => {

@@ -232,7 +232,7 @@ impl MachineBuilder {
             TopicRef::Existing(id) => {
                 self.topics.get(*id).map(|topic| (topic.settings.presence, topic.name.is_hub())).unwrap_or_default()
             }
-            TopicRef::Missing(_) => (self.format >= FormatVersion::MISSING_TOPICS, false),
+            TopicRef::Missing(_) => (self.format >= FormatVersion::V10, false),
         };
         check(self.presence.restore(number, row, is_hub_subscription) && has_topic, Inconsistency::Presence)
     }

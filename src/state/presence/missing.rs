@@ -131,7 +131,8 @@ impl Machine {
     /// Keeps the members of an expiring topic as members of a missing topic, since they haven't left. This applies only
     /// if the topic hasn't ended and a policy enables its presence.
     pub(in crate::state) fn keep_members_of_expiring_topic(&mut self, name: &TopicName) {
-        if self.format >= FormatVersion::MISSING_TOPICS
+        // The check of the format is for replay only.
+        if self.format >= FormatVersion::V10
             && let Some(topic) = self.topics.get(name).filter(|topic| topic.settings.presence && !topic.closed)
             && self.new_topic_settings(name, DefaultSettings::default()).presence
         {

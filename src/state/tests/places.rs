@@ -87,10 +87,8 @@ fn in_an_older_data_format_joins_at_the_member_limit_are_rejected_instead_of_evi
     let joined = ["a", "b"].map(|room| entry(name(room), "eve")).into();
     apply(&mut machine, [create(TopicName::hub()), create(name("room"))]);
     apply(&mut machine, [Command::JoinMissingTopics { node: NodeId::new(1), joined }]);
-    assert!(!machine.needs_fair_eviction());
     apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
     assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));
-    assert!(machine.needs_fair_eviction());
 }
 
 fn crowd(topic: &str, numbers: std::ops::Range<usize>) -> Command {

@@ -323,11 +323,10 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         let of = |tenant: &str, rest: &str| shape.replace('T', tenant).replace('N', rest);
         let create_and_delete = |topic: String| [publish(&topic, None), Command::DeleteTopic { name: name(&topic) }];
         let mut machine = Machine::new();
+        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::BASELINE)]);
         apply(&mut machine, 0, create_and_delete(of("a", "old")));
         let cursor = machine.position();
         for thousand in 0..TOMBSTONES_MAX / 1_000 + 4 {
-            let upgrade = machine.next_maintenance_command(u64::MAX);
-            apply(&mut machine, 0, upgrade);
             apply(
                 &mut machine,
                 0,
@@ -420,11 +419,11 @@ fn over_the_global_idempotency_key_limit_the_topic_with_the_most_keys_evicts_its
     for second in 2..102 {
         apply(&mut machine, second * 1_000, [publish("busy", Some(&second.to_string()))]);
     }
-    assert_eq!(machine.next_maintenance_command(120), None);
-    let command = machine.next_maintenance_command(50).expect("there are too many");
+    assert!(!machine.has_excess_keys(120) && machine.has_excess_keys(50));
+    let command = Command::EvictIdempotencyKeys { total_max: 50 };
     apply(&mut machine, 0, [command]);
     let machine = restarted(machine);
-    assert_eq!((machine.next_maintenance_command(50), machine.next_maintenance_command(49).is_some()), (None, true));
+    assert!(!machine.has_excess_keys(50) && machine.has_excess_keys(49));
     let has = |topic, key| machine.has_idempotency_keys(&name(topic), &[message(Some(key))]);
     assert_eq!([has("quiet", "0"), has("busy", "71"), has("busy", "72")], [true, false, true]);
     let window = |topic| {
@@ -515,10 +514,8 @@ fn from_format_10_on_most_expiry_is_done_by_ticks_instead_of_publishes() {
         apply(machine, LATER, [command]);
         machine.evicted() - before
     };
-    assert_eq!(expired_by(&mut machine, publish("busy", None)), 5_000, "as on the nodes of earlier releases");
-    while let Some(upgrade) = machine.next_maintenance_command(u64::MAX) {
-        apply(&mut machine, LATER, [upgrade]);
-    }
+    assert_eq!(expired_by(&mut machine, publish("busy", None)), 5_000, "an older log is replayed as it was written");
+    apply(&mut machine, LATER, [Command::Upgrade(FormatVersion::V10)]);
     assert_eq!([publish("busy", None), Command::Tick].map(|command| expired_by(&mut machine, command)), [2, 500]);
 }
 
@@ -527,7 +524,7 @@ fn one_tick_expires_500_topics_or_all_if_at_most_1000_are_due() {
     let expired_by_a_tick = |topics| {
         let mut machine = Machine::new();
         publish_to_users(&mut machine, 0..topics);
-        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::MISSING_TOPICS)]);
+        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::V10)]);
         apply(&mut machine, 1 << 40, [Command::Tick]);
         machine.evicted()
     };

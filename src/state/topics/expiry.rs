@@ -11,10 +11,6 @@ use crate::state::{FormatVersion, Machine};
 /// delayed by a few milliseconds at most.
 pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
 
-/// From this many topics on, the cluster upgrades to the data format that limits the expiry checks per log entry.
-/// Otherwise, more topics could expire at once than checkpoints can write without stalling publishes.
-pub(in crate::state) const EXPIRY_THROTTLING_TOPICS_MIN: usize = 20_000;
-
 /// With up to this many topics, the number of topics that one log entry checks for expiry has no limit of its own.
 const UNTHROTTLED_EXPIRY_TOPICS_MAX: usize = 2 * EXPIRY_CHECKS_PER_TICK;
 
@@ -29,7 +25,8 @@ impl Machine {
     /// How many topics a log entry may check for expiry. With many topics, a publish checks only a few, and leaves the
     /// rest to `Tick` commands, which the leader proposes as fast as its checkpoints allow.
     pub(in crate::state) fn expiry_checks_max(&self, commands: &[Command]) -> usize {
-        if self.topics.len() <= UNTHROTTLED_EXPIRY_TOPICS_MAX || self.format < FormatVersion::MISSING_TOPICS {
+        // The check of the format is for replay only.
+        if self.topics.len() <= UNTHROTTLED_EXPIRY_TOPICS_MAX || self.format < FormatVersion::V10 {
             return usize::MAX;
         }
         let share = |command: &Command| match command {

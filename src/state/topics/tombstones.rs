@@ -98,6 +98,7 @@ impl Tombstones {
 
         let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
         if format < FormatVersion::V9 {
+            // For replay only.
             for (_, last) in self.drop_oldest(excess) {
                 self.dropped.up_to = self.dropped.up_to.max(last);
             }

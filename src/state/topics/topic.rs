@@ -427,12 +427,6 @@ impl Topic {
         self.append(message.closing_topic(), position, now, payloads)
     }
 
-    /// Whether the topic has ended and has an expiry. Its tombstone will then have to [keep publishes from recreating
-    /// it](super::tombstones::Tombstone::has_ended_and_expired).
-    pub(super) fn is_ended_with_expiry(&self) -> bool {
-        self.closed && self.settings.expiry != Expiry::Never
-    }
-
     pub(in crate::state) fn published_at(&self) -> Timestamp {
         self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at)
     }

@@ -102,22 +102,6 @@ async fn health_reports_the_data_loss_of_a_wiped_node_that_can_not_rejoin_withou
     .await;
 }
 
-#[tokio::test]
-async fn a_node_that_is_down_does_not_block_an_upgrade_to_a_data_format_that_it_can_read() {
-    let mut cluster = Cluster::of(3).await;
-    let (client, known) = (cluster.client.clone(), format!("node {} ", cluster.id(2)));
-    let is_saved = || std::fs::read_to_string(cluster.nodes[0].data_dir().join("formats")).ok();
-    wait_until("the first node has saved it", async || is_saved().filter(|text| text.contains(&known))).await;
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    // The second node has to learn it from the first.
-    let _ = std::fs::remove_file(cluster.nodes[1].data_dir().join("formats"));
-    cluster.nodes[0].spawn();
-    cluster.nodes[1].start().await;
-    let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", cluster.url(1))).json(&json!({}));
-    let response = client.send_with_retries(policy).await;
-    assert!(response.status < 300, "{response:?}");
-}
-
 /// Stops a follower of three ready voters. Returns the leader, the stopped follower and the other one.
 async fn stop_follower(cluster: &mut Cluster) -> [usize; 3] {
     for node in 0..3 {
