@@ -208,13 +208,6 @@ test('the menu shows nested pages only within their group', {skip}, async (t) =>
   assert.equal(await entry('FastAPI').isVisible(), true)
 })
 
-test('a link to a section that has moved leads to its new page', {skip}, async (t) => {
-  const node = await Broker.start(t)
-  const page = await browse(t, `${node.url}/docs`)
-  await page.goto(`${node.url}/docs/install#the-way-back`, {waitUntil: 'commit'})
-  await page.waitForURL(`${node.url}/docs/upgrading#rollback`)
-})
-
 test('an error type URL leads to the manual, and the manual to the console, in the same colours', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/problems/no-leader`, DESKTOP)

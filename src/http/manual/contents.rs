@@ -137,7 +137,6 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("limits", "Limits", "docs/reference/limits.md"),
             page!("node", "Node behaviour", "docs/reference/node.md").nested(),
             page!("authentication", "Authentication rules", "docs/reference/authentication.md").nested(),
-            page!("older-releases", "Older releases", "docs/reference/older-releases.md").nested(),
             page!("commands", "Commands", "docs/reference/commands.md"),
             page!("output", "JSON output", "docs/reference/output.md").nested(),
             page!("metrics", "Metrics", "docs/reference/metrics.md"),

@@ -13,9 +13,6 @@ const [field, results, status, list] = ['input', 'section', 'p', 'ol'].map((name
 /** @type {Promise<Index | undefined> | undefined} Fetched at the first search, and again after a failure. */
 let loading
 
-followMovedSection()
-addEventListener('hashchange', followMovedSection)
-
 box.hidden = false
 field.addEventListener('focus', search)
 field.addEventListener('input', search)
@@ -39,11 +36,6 @@ addEventListener('keydown', (event) => {
 const menu = document.getElementById('menu')
 const {offsetTop, offsetHeight} = menu.querySelector('[aria-current]')
 if (offsetTop + offsetHeight > menu.clientHeight) menu.scrollTop = offsetTop - menu.clientHeight / 2
-
-function followMovedSection() {
-  const signpost = document.getElementById(location.hash.slice(1))
-  if (signpost?.matches('a.moved')) location.replace(signpost.href)
-}
 
 /** @param {KeyboardEvent} event */
 async function handleKey(event) {

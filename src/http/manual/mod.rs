@@ -7,7 +7,6 @@ mod code;
 mod contents;
 mod index;
 mod markdown;
-mod moved;
 mod page;
 mod script;
 
@@ -75,17 +74,14 @@ fn serve_page_or_asset(name: &str) -> Result<Response, Problem> {
         let media_type = if name.ends_with(".svg") { "image/svg+xml" } else { "image/png" };
         return Ok((HEADERS, [(CONTENT_TYPE, media_type)], picture.read()?).into_response());
     }
-    if let Some((page, html)) = PAGES.get(name) {
-        return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(html_response);
-    }
 
-    let target =
-        moved::page_redirect(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
-    Ok(Redirect::to(&target).into_response())
+    let (page, html) =
+        PAGES.get(name).ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
+    html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(html_response)
 }
 
 fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
-    Ok(page::html(page, &page.text.read()?, &moved::section_redirects(page.name)?, root).into())
+    Ok(page::html(page, &page.text.read()?, root).into())
 }
 
 fn html_response(html: Bytes) -> Response {

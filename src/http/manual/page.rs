@@ -11,8 +11,8 @@ use super::markdown::{Heading, escape_html, parse_page, to_relative_link};
 pub(super) const ROOT_URL_FROM_INDEX_PAGE: &str = "./";
 pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
-/// Renders a whole page. `moved` has its former anchors and their targets, and `root` is the prefix of its links.
-pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root: &str) -> String {
+/// Renders a whole page. `root` is the prefix of its links.
+pub(super) fn html(page: &Page, markdown: &str, root: &str) -> String {
     let (events, headings) = parse_page(page, markdown, root);
     let mut text = String::new();
     push_html(&mut text, with_labelled_cells(with_code_blocks(events.into_iter())));
@@ -27,7 +27,6 @@ pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root
         title = escape_html(page.label),
         version = env!("CARGO_PKG_VERSION"),
         menu = CHAPTERS.iter().map(|chapter| menu(chapter, page, root)).collect::<String>(),
-        moved = moved.iter().map(|(anchor, target)| moved_section_link(anchor, target, root)).collect::<String>(),
         text = text,
         neighbours = previous_and_next_links(page, root),
         outline = outline(&headings),
@@ -84,12 +83,6 @@ fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iter
     })
 }
 
-/// A link to a section's new location. It is shown only if the URL has the old anchor, and the page's script follows
-/// it.
-fn moved_section_link(anchor: &str, target: &str, root: &str) -> String {
-    format!("<a class=\"moved\" id=\"{anchor}\" href=\"{root}docs/{target}\">This section has moved.</a>\n")
-}
-
 fn menu(chapter: &Chapter, current: &Page, root: &str) -> String {
     let groups = chapter.pages.chunk_by(|_, next| next.is_nested).filter_map(<[Page]>::split_first);
     let entries: String = groups.map(|(page, nested)| menu_entry(page, nested, current, root)).collect();
@@ -138,7 +131,7 @@ mod tests {
     fn a_page_is_html_with_anchors_at_its_headings() {
         let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C\n```js\nif a < b\n```";
         let faq = pages().find(|page| page.name == "faq").expect("a page");
-        let page = html(&Page { label: "A & B", ..*faq }, text, &[], ROOT_URL_FROM_SUBPAGE);
+        let page = html(&Page { label: "A & B", ..*faq }, text, ROOT_URL_FROM_SUBPAGE);
         for part in [
             "<title>A &amp; B · repl</title>",
             "<li class=\"h2\"><a href=\"#is-it-b\">Is it, &lt;b&gt;?</a></li>",

@@ -62,24 +62,6 @@ async fn the_search_index_links_to_every_section() {
 }
 
 #[tokio::test]
-async fn links_to_released_manual_pages_and_anchors_still_resolve() {
-    let api = Api::start().await;
-    let released = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/released/manual.txt"));
-    let mut broken = Vec::new();
-    for line in released.expect("the list").lines().filter(|line| !line.starts_with("//")) {
-        let (path, anchors) = line.split_once(' ').expect("a page and its anchors");
-        // A browser keeps its anchor, unless the redirection has one.
-        let location = api.get_raw(path, None).await.headers().get("location").cloned();
-        let target = location.map_or(path.to_owned(), |to| format!("/docs/{}", to.to_str().expect("ASCII")));
-        let (target, anchors) = target.split_once('#').unwrap_or((target.as_str(), anchors));
-        let html = page(&api, target).await;
-        let missing = anchors.split(' ').filter(|anchor| html.matches(&format!(" id=\"{anchor}\"")).count() != 1);
-        broken.extend(missing.map(|anchor| format!("{target}#{anchor}")));
-    }
-    assert!(broken.is_empty(), "missing or twice there; see src/http/manual/moved.txt: {broken:#?}");
-}
-
-#[tokio::test]
 async fn the_pictures_of_the_pages_are_served() {
     let api = Api::start().await;
     for (path, media_type) in [("/docs/console", "image/png"), ("/docs/performance", "image/svg+xml")] {
