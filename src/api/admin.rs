@@ -27,9 +27,8 @@ pub(crate) struct RebalanceBody {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RebalancedNode {
     pub(crate) id: NodeId,
-    /// How many streams the node asks to reconnect to other nodes. Null if the node's release doesn't report the
-    /// number.
-    pub(crate) streams: Option<u64>,
+    /// How many streams the node asks to reconnect to other nodes.
+    pub(crate) streams: u64,
 }
 
 /// Whether all nodes have the same data.

@@ -2,8 +2,8 @@
 //! beside their routes. There is no I/O here.
 //!
 //! A node refuses a request with a field that it doesn't know, so requests leave out what isn't set. A command may talk to
-//! an older or a newer node, so responses are tolerant: unknown fields are ignored, unknown variants are kept as text
-//! ([`Open`]), and a field that a released node doesn't send is optional.
+//! a node of another release, so responses are tolerant: unknown fields are ignored, unknown variants are kept as text
+//! ([`Open`]), and a field that the previous release doesn't send is optional.
 //!
 //! Some bodies are generic over their list items (`T`) or topic names (`Name`). Nodes use the default types. A CLI
 //! command instead reads items as plain JSON, to print them unchanged, and sends names as the user typed them, for the

@@ -35,8 +35,6 @@ pub enum AdminCommand {
     TransferLeader { to: Option<NodeId> },
     /// Sends the clients of a node to other nodes, and stops it.
     Drain { node: NodeId },
-    /// Moves SSE streams from a node that has more than its share to other nodes.
-    Rebalance { node: NodeId },
 }
 
 /// Why a command was refused. Nothing has changed, except that the outcome may be unknown after `Busy`, and the command
@@ -84,9 +82,7 @@ impl Consensus {
             AdminCommand::Promote { node } => self.promote_to_voter(node).await,
             AdminCommand::Remove { node, force } => self.remove_member(node, force).await,
             AdminCommand::TransferLeader { to } => self.transfer_leadership_on_request(to).await,
-            AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
-                Err(AdminCommandRefused::UnknownNode { node })
-            }
+            AdminCommand::Drain { node } => Err(AdminCommandRefused::UnknownNode { node }),
         }
     }
 

@@ -41,8 +41,7 @@ pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8
     postcard::take_from_bytes(bytes).map_err(|error| CodecError(Some(error)))
 }
 
-/// Deserializes the last field of a message. Returns the default if the field is missing, as in the messages of older
-/// versions.
+/// Deserializes the last field of a message. Returns the default if the sender has omitted it.
 pub(crate) fn default_if_absent<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     field: D,
 ) -> Result<T, D::Error> {

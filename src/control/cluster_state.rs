@@ -71,12 +71,12 @@ pub(crate) struct Member {
     pub(crate) down_reason: Option<DownReason>,
     /// The member's last status, or `None` if it has not responded since the local node started.
     pub(crate) status: Option<Arc<Status>>,
-    /// The member's last health report, or `None` if its release sends none. In the local node's own entry, only the
+    /// The member's last health report, if it has sent one. In the local node's own entry, only the
     /// fields about waiting clients are set.
     pub(crate) report: Option<Arc<HealthReport>>,
     /// How many messages the node was behind the most advanced one when it responded.
     pub(crate) lag: u64,
-    /// The number of open streams, or of connections if the node's release doesn't report streams.
+    /// The number of open streams, or of connections while the node replays its log.
     pub(crate) streams: u64,
     pub(crate) disk: Option<DiskReading>,
 }

@@ -106,7 +106,7 @@ mod tests {
             ("this node can't reach node 3", "uus", &[2, 3], &[2, 3], &[3]),
             ("the link is broken both ways", "uuq", &[2, 3], &[2], &[3]),
             ("node 3 is down", "uux", &[2], &[], &[]),
-            ("node 3 is starting, or runs 0.8.0", "uuu", &[2], &[], &[]),
+            ("node 3 is starting", "uuu", &[2], &[], &[]),
             ("one of five voters is down", "uuuux", &[2, 3, 4], &[2, 3], &[4]),
             ("one of two voters is no majority", "uu", &[2], &[], &[]),
             ("this node is a learner", "luuu", &[2, 3, 4], &[], &[]),

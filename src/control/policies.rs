@@ -21,8 +21,7 @@ const STALLED_AFTER_WINDOWS: u32 = 6;
 
 #[derive(Debug)]
 pub(crate) struct PolicyRollout {
-    /// The digest of this node's declared policies. It is `None` if there are none, which is also what older releases
-    /// report.
+    /// The digest of this node's declared policies. It is `None` if there are none.
     pub(crate) digest: Option<[u8; 8]>,
     /// Why the declared policies are not set, and since when.
     obstacle: Option<(Obstacle, Instant)>,

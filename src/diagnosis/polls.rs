@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{Coverage, Event};
 
 /// The range of stream ids that mark a record as a series of merged polls. Ordinary ids never get this high. A new
-/// field would be a simpler marker, but older nodes couldn't decode it.
+/// field would be a simpler marker, but would change the protocol between nodes.
 pub(crate) const POLL_SERIES: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 impl Event {

@@ -17,8 +17,7 @@ pub(crate) struct NodeReport {
     /// The user's history, oldest first.
     pub(crate) records: Vec<Record>,
     pub(crate) horizon: Horizon,
-    /// `None` if the question involves no topic, or if the node runs an older release.
-    #[serde(skip)]
+    /// `None` if the question involves no topic.
     pub(crate) topic: Option<TopicReport>,
 }
 
@@ -76,7 +75,7 @@ pub(super) fn answered(reports: &Reports) -> impl Iterator<Item = (NodeId, &Node
 /// Describes whether a node has answered, and how far back its records reach.
 pub(crate) fn describe_node(node: NodeId, report: Option<&NodeReport>) -> String {
     match report.map(|report| report.horizon) {
-        None => format!("Node {node} didn't answer: it is down or unreachable, or runs an older release."),
+        None => format!("Node {node} didn't answer: it is down or unreachable."),
         Some(Horizon::Started(time)) => format!("Node {node} has records since it started at {}.", Time(time)),
         Some(Horizon::Dropped(time)) => {
             format!("Node {node} has records since {}. Older ones were evicted.", Time(time))

@@ -344,7 +344,7 @@ impl Serialize for NewMessage {
     }
 }
 
-/// The serialized form of a message's event type, and of whether it ends its topic. Older releases have only an
+/// The serialized form of a message's event type, and of whether it ends its topic. Format 6 has only an
 /// `Option` of the type here, so the first two variants are encoded like an `Option`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum EventTypeAndEndOfTopic<T> {

@@ -1,7 +1,7 @@
 //! Notices nodes whose access settings differ, so that one of them accepts a request that another one rejects.
 //!
 //! Each node compares the settings itself, and doesn't send the finding to its peers. The finding is only informational
-//! (status `ok`), but older releases would treat it as a warning.
+//! (status `ok`).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +19,7 @@ pub(crate) struct AccessSettings {
     /// Identifies the node's token keys. `None` if they come from a URL, or if the node requires no credentials.
     pub(crate) key_check_values: Option<BTreeSet<u64>>,
     pub(crate) auto_create: bool,
-    /// The templates of `--user-subscribe`. Older releases have none, and don't send this field.
+    /// The templates of `--user-subscribe`.
     #[serde(default)]
     pub(crate) user_subscribe: BTreeSet<String>,
     /// Likewise for `--user-publish`.

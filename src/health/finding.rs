@@ -472,7 +472,7 @@ impl Finding {
     pub(crate) fn policies_differ(node: NodeId, others: &[NodeId]) -> Self {
         let others = others.iter().map(|other| format!("node {other}")).collect::<Vec<_>>().join(" and ");
         let text = format!("The policies that node {node} declares are not set: they differ from those of {others}.");
-        let advice = "Start all nodes with the same `policies`, and with a release that has this setting.";
+        let advice = "Start all nodes with the same `policies`.";
         Self::new(FindingCode::PoliciesNotSet, None, text, advice)
     }
 

@@ -47,9 +47,9 @@ pub(crate) struct ObservedNode {
     /// How many messages the node lags behind. Set only if it lacks messages that are several seconds old.
     pub(crate) lag: Option<u64>,
     pub(crate) clock_offset: Option<ClockOffset>,
-    /// `None` while the node is starting, or if its release doesn't report its connection limit.
+    /// `None` while the node is starting.
     pub(crate) stream_connections: Option<StreamConnections>,
-    /// `None` while the node is starting, or if its release doesn't report its access settings.
+    /// `None` while the node is starting.
     pub(crate) access: Option<AccessSettings>,
     /// The problems that the node itself reports.
     pub(crate) findings: Vec<Finding>,

@@ -168,7 +168,7 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
             Some("Node 2 has `--auto-create`, but node 1 doesn't."),
         ),
     ] {
-        // The third node has an older release, and reports no settings.
+        // The third node is starting, and reports no settings.
         let mut observations = observations("uuu", true);
         observations.nodes[0].access = Some(first);
         observations.nodes[1].access = Some(second);

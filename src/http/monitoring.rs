@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Uri};
+use axum::http::Uri;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -66,12 +66,7 @@ fn routes() -> Router<Arc<App>> {
         .route("/metrics", get(metrics_page::page))
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
-        .route(
-            "/cluster",
-            get(async |State(app): State<Arc<App>>, headers: HeaderMap| {
-                Json(ClusterBody::for_monitors(&app.node).hide_notices_from_check(&headers))
-            }),
-        )
+        .route("/cluster", get(async |State(app): State<Arc<App>>| Json(ClusterBody::for_monitors(&app.node))))
         .fallback(async |uri: Uri| {
             Problem::route_not_found(
                 &uri,

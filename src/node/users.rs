@@ -5,15 +5,12 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::Node;
 use super::stream::{LEADER_TIMEOUT, StreamSummary};
-use crate::consensus::call::Body;
-use crate::consensus::wire::{CodecError, decode, decode_first, encode};
 use crate::diagnosis::{
     Event, Lookup, Newest, NodeReport, OpenCoverage, Premise, Published, Question, Record, RefusedPublish, Source,
     TopicReport,
@@ -38,23 +35,10 @@ pub(crate) struct AskUser {
     topic: Option<TopicName>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct UserReply {
     streams: Vec<StreamSummary>,
     report: NodeReport,
-}
-
-impl Body for UserReply {
-    /// Encodes `report.topic` as a trailing field, since older releases neither send nor read it.
-    fn encode(&self) -> Bytes {
-        encode(&(&self.streams, &self.report, &self.report.topic))
-    }
-
-    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        let ((streams, report), rest) = decode_first(bytes)?;
-        let topic = if rest.is_empty() { None } else { decode(rest)? };
-        Ok(Self { streams, report: NodeReport { topic, ..report } })
-    }
 }
 
 /// What all nodes know about a user.
@@ -239,16 +223,16 @@ fn look_up_in_topic(machine: &Machine, topic: &TopicName, position: Position, pr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::call::Body;
     use crate::diagnosis::{Horizon, RefusedPublishes};
 
     #[test]
-    fn adding_a_topic_report_keeps_the_user_reply_encoding_backward_compatible() {
+    fn the_encoding_of_a_reply_is_stable() {
         let publishes = RefusedPublishes::new(false, Timestamp::default()).of(&TopicName::hub());
         let topic = Some(TopicReport { may_read: Some(true), publishes });
         let report = NodeReport { open: Vec::new(), unlisted: 7, records: Vec::new(), horizon: Horizon::Off, topic };
-        let (new, old) = (UserReply { streams: Vec::new(), report }.encode(), Bytes::from_static(&[0, 0, 7, 0, 2]));
-        assert!(new.starts_with(&old));
-        let read = |bytes| UserReply::decode(&bytes).expect("a reply").report.topic.map(|topic| topic.may_read);
-        assert_eq!([new, old].map(read), [Some(Some(true)), None]);
+        let bytes = UserReply { streams: Vec::new(), report }.encode();
+        assert!(bytes.starts_with(&[0, 0, 7, 0, 2, 1, 1, 1]), "{bytes:?}");
+        assert_eq!(UserReply::decode(&bytes).expect("a reply").encode(), bytes);
     }
 }

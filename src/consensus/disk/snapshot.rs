@@ -47,8 +47,8 @@ const DISK_SPACE_WAIT_MAX: Duration = Duration::from_secs(2 * 60);
 
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The error text with which a follower rejects a snapshot that it has no room for. It must not change: released
-/// versions send the same text, and the leader matches on it.
+/// The error text with which a follower rejects a snapshot that it has no room for. It is part of the protocol
+/// between nodes: the leader matches on it.
 pub(in crate::consensus) const FILE_ERROR_TEXT: &str = "the snapshot's file can't be read or written";
 
 /// The reason that is logged when a set-aside store is deleted to make room for a snapshot.

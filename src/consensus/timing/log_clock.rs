@@ -123,11 +123,9 @@ impl LogClock {
             .collect()
     }
 
-    /// Notes the time that another node has just sent, unless its version sends none.
-    pub(crate) fn record_peer_time(&self, node: NodeId, time: Option<Timestamp>) {
-        if let Some(time) = time {
-            self.clocks.lock().peer_boot_times.insert(node, time.minus(monotonic_time()));
-        }
+    /// Notes the time that another node has just sent.
+    pub(crate) fn record_peer_time(&self, node: NodeId, time: Timestamp) {
+        self.clocks.lock().peer_boot_times.insert(node, time.minus(monotonic_time()));
     }
 
     /// Forgets the clocks of nodes that have left.

@@ -8,7 +8,6 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -66,8 +65,7 @@ calls! {
     }
 }
 
-/// Asks what a node has stored. A node whose disk is full, stalled or damaged describes nothing. Releases before 0.5.0
-/// ignore it.
+/// Asks what a node has stored. A node whose disk is full, stalled or damaged describes nothing.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct DescribeStore;
 
@@ -184,27 +182,16 @@ impl WireVoteRequest {
 pub(in crate::consensus) struct TransferLeader(pub(in crate::consensus) TransferLeaderRequest<TypeConfig>);
 
 /// A response, and the time of its sender's clock: a new leader needs it to timestamp entries.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct Timestamped<T> {
     pub(super) response: T,
-    /// The sender's wall-clock time. Older versions neither send nor read this field.
-    pub(super) time: Option<Timestamp>,
+    /// The sender's wall-clock time.
+    pub(super) time: Timestamp,
 }
 
 impl<T> Timestamped<T> {
     pub(in crate::consensus) fn now(response: T) -> Self {
-        Self { response, time: Some(Timestamp::now()) }
-    }
-}
-
-impl<T: Serialize + DeserializeOwned> Body for Timestamped<T> {
-    fn encode(&self) -> Bytes {
-        self.time.map_or_else(|| encode(&self.response), |time| encode(&(&self.response, time)))
-    }
-
-    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        let (response, rest) = decode_first(bytes)?;
-        Ok(Self { response, time: decode(rest).ok() })
+        Self { response, time: Timestamp::now() }
     }
 }
 
@@ -275,8 +262,8 @@ pub enum Expelled {
 pub(crate) struct SnapshotOffer {
     pub(crate) meta: SnapshotMeta,
     pub(crate) bytes: u64,
-    /// Identifies the file: its SHA-256, or random bytes if it was first offered before it was read. Receivers of all
-    /// releases treat this as opaque, and verify the SHA-256 at the end of the file.
+    /// Identifies the file: its SHA-256, or random bytes if it was first offered before it was read. Receivers
+    /// treat this as opaque, and verify the SHA-256 at the end of the file.
     pub(crate) digest: [u8; 32],
 }
 
@@ -297,7 +284,7 @@ pub(in crate::consensus) struct InstallSnapshot {
     /// The peer address of the node from which to fetch the snapshot.
     pub(in crate::consensus) source: String,
     /// The first entries of recent terms, which let the follower [compare](crate::consensus::divergence) its history
-    /// with entries that the leader has purged. Releases before 0.6.0 neither send nor read them.
+    /// with entries that the leader has purged.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "default_if_absent")]
     pub(in crate::consensus) term_starts: Vec<LogId>,
 }
@@ -361,7 +348,7 @@ mod tests {
     #[test]
     fn the_encodings_of_calls_are_stable() {
         let (vote, last) = (Vote::new_committed(3, NodeId::new(1)), Some(log_id(2, 4)));
-        let time = Some(Timestamp::from_millis(1_000));
+        let time = Timestamp::from_millis(1_000);
         let entries = vec![RaftEntry::new(log_id(3, 5), EntryPayload::Normal(Proposal(Bytes::from_static(b"entry"))))];
         let request = AppendEntriesRequest { vote, prev_log_id: last, entries, leader_commit: Some(log_id(2, 3)) };
         let candidacy = WireVoteRequest::from(VoteRequest::new(Vote::new(3, NodeId::new(1)), last));
@@ -433,17 +420,6 @@ mod tests {
             assert_eq!(received.to_vote_request(own), ordinary, "{own}");
         }
         assert_eq!(WireVoteRequest::from(ordinary.clone()).to_vote_request(leader(2)), ordinary);
-    }
-
-    #[test]
-    fn the_timestamp_after_a_response_is_compatible_with_older_versions() {
-        let response = (7_u64, "a response".to_owned());
-        assert_eq!(
-            decode::<(u64, String)>(&Timestamped::now(response.clone()).encode()).expect("a response"),
-            response
-        );
-        let read = Timestamped::<(u64, String)>::decode(&encode(&response)).expect("a response");
-        assert_eq!((read.response, read.time), (response, None));
     }
 
     proptest! {

@@ -103,7 +103,6 @@ fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
             vec![ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::InvalidTopicName]
         }
         "createTopic" => {
-            // `NotUpgraded`: some nodes still run an older version.
             let own =
                 [ErrorCode::InvalidTopicName, ErrorCode::TopicExists, ErrorCode::NotUpgraded, ErrorCode::QuotaExceeded];
             [BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &own].concat()

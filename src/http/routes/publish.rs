@@ -191,8 +191,6 @@ async fn store_messages(
 }
 
 /// `?ageMs=`: the time since a retry's first attempt, and the instant at which this node read it.
-///
-/// This is a query parameter because older nodes ignore it, whereas their CORS rules would have to allow a header.
 #[derive(Debug)]
 pub(crate) struct RetryAge(pub(super) Option<(Duration, Instant)>);
 
@@ -205,8 +203,7 @@ impl<S: Sync> FromRequestParts<S> for RetryAge {
     }
 }
 
-/// `?writerSeq=`: the writer seq of the request's first message. It isn't a header, because the CORS rules of older
-/// nodes would have to allow that.
+/// `?writerSeq=`: the writer seq of the request's first message.
 #[derive(Debug)]
 pub(crate) struct FirstWriterSeq(Option<WriterSeq>);
 

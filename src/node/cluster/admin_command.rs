@@ -94,11 +94,6 @@ impl Node {
                 self.inner.drain.request_stop();
                 Ok(())
             }
-            // Moves SSE streams to less loaded nodes.
-            AdminCommand::Rebalance { node } if node == self.inner.consensus.node() => {
-                self.inner.balancer.rebalance();
-                Ok(())
-            }
             command if self.ends_leadership(command) => {
                 let _outbox_paused = self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT).await;
                 self.inner.consensus.execute_locally(command).await
@@ -113,14 +108,14 @@ impl Node {
         match command {
             AdminCommand::TransferLeader { to } => to != Some(own),
             AdminCommand::Remove { node, .. } => node == own,
-            AdminCommand::Promote { .. } | AdminCommand::Drain { .. } | AdminCommand::Rebalance { .. } => false,
+            AdminCommand::Promote { .. } | AdminCommand::Drain { .. } => false,
         }
     }
 
     async fn try_admin_command(&self, command: AdminCommand) -> Result<(), AdminCommandError> {
         let consensus = &self.inner.consensus;
         let (node, member, no_response) = match command {
-            AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
+            AdminCommand::Drain { node } => {
                 let member = consensus.members_with_roles().into_iter().find(|(member, ..)| *member == node);
                 let (node, member, _) =
                     member.ok_or(AdminCommandError::Refused(AdminCommandRefused::UnknownNode { node }))?;
@@ -153,7 +148,7 @@ impl Node {
             AdminCommand::TransferLeader { to: None } => {
                 roles.iter().any(|(member, _, role)| *role == Role::Leader && Some(*member) != leader_before)
             }
-            AdminCommand::Drain { .. } | AdminCommand::Rebalance { .. } => true,
+            AdminCommand::Drain { .. } => true,
         }
     }
 }

@@ -7,14 +7,13 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::wire::Rebalance;
-use crate::consensus::call::AskError;
 use crate::control::isolation::{ASK_WINDOW, Isolation, evacuation_targets};
 use crate::control::rebalancer::{Action, Rebalancer, Transfer, drain_targets_with_room, rebalance};
 use crate::control::timing::POLL_INTERVAL;
 use crate::domain::NodeId;
 use crate::node::migration::{MigrationScope, StreamMigration, StreamMigrations};
-use crate::node::{AdminCommand, AdminCommandError, Node, NodeSettings, Observer};
-use crate::rpc::{CallError, Channel, Unanswered};
+use crate::node::{AdminCommandError, Node, NodeSettings, Observer};
+use crate::rpc::Channel;
 
 #[derive(Debug)]
 pub(crate) struct Balancer {
@@ -107,26 +106,16 @@ impl Balancer {
 
 impl Node {
     /// Tells each running node to move the streams beyond its fair share to other nodes. Returns how many streams each
-    /// node asks to move, or `None` for a release that doesn't report that number.
-    pub(crate) async fn rebalance_cluster(
-        &self,
-        deadline: Instant,
-    ) -> Result<Vec<(NodeId, Option<u64>)>, AdminCommandError> {
+    /// node asks to move.
+    pub(crate) async fn rebalance_cluster(&self, deadline: Instant) -> Result<Vec<(NodeId, u64)>, AdminCommandError> {
         let cluster = self.inner.observer.state();
         let rebalance = async |node: NodeId, address: String| {
             if node == cluster.node {
-                return Ok((node, Some(self.inner.balancer.rebalance())));
+                return Ok((node, self.inner.balancer.rebalance()));
             }
             let peer = self.inner.consensus.peers().connect(&address, Some(node), Channel::Status);
-            match peer.ask(&Rebalance, deadline - Instant::now()).await {
-                Ok(streams) => Ok((node, Some(streams))),
-                // Older releases ignore the `Rebalance` call. Fall back to the admin command, which doesn't report the
-                // number of streams.
-                Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => {
-                    self.execute_admin_command(AdminCommand::Rebalance { node }, deadline).await.map(|()| (node, None))
-                }
-                Err(_) => Err(AdminCommandError::Unreachable { node }),
-            }
+            let streams = peer.ask(&Rebalance, deadline - Instant::now()).await;
+            streams.map(|streams| (node, streams)).map_err(|_| AdminCommandError::Unreachable { node })
         };
 
         let up = cluster.members.iter().filter(|node| node.is_up());

@@ -27,10 +27,6 @@ const DIFFERENCE_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// about a millisecond.
 const DIGESTS_PER_PAGE: usize = 20_000;
 
-/// The maximum number of digests for older releases, which request a whole list at once. The list has to fit into one
-/// RPC frame.
-const UNPAGED_DIGESTS_MAX: usize = 1_000_000;
-
 type Member = (NodeId, ClusterNode);
 
 /// The digests of all nodes at one entry of the log.
@@ -158,12 +154,8 @@ impl Verifier<'_> {
     }
 
     async fn topics_page(&self, member: &Member, entry: LogIndex, after: TopicId) -> Option<Vec<(TopicId, Digest)>> {
-        let reply = self
-            .query_page_or_full_list(member, entry, DigestScope::TopicsAfter { after }, DigestScope::Topics)
-            .await?;
-        let DigestReply::Topics(mut topics) = reply else { return None };
-        topics.retain(|(topic, _)| *topic > after);
-        Some(topics)
+        let reply = self.query_digests(member, entry, DigestScope::TopicsAfter { after }).await?;
+        if let DigestReply::Topics(topics) = reply { Some(topics) } else { None }
     }
 
     async fn messages_page(
@@ -173,28 +165,8 @@ impl Verifier<'_> {
         topic: TopicId,
         after: Position,
     ) -> Option<TopicDigest> {
-        let page = DigestScope::MessagesAfter { topic, after };
-        let list = DigestScope::Messages { topic };
-        let DigestReply::Messages(mut digest) = self.query_page_or_full_list(member, entry, page, list).await? else {
-            return None;
-        };
-        digest.messages.retain(|(position, _)| *position > after);
-        Some(digest)
-    }
-
-    /// Requests one page of a node's digests. It falls back to the whole list, since older releases don't support
-    /// pages.
-    async fn query_page_or_full_list(
-        &self,
-        member: &Member,
-        entry: LogIndex,
-        page: DigestScope,
-        list: DigestScope,
-    ) -> Option<DigestReply> {
-        match self.query_digests(member, entry, page).await {
-            None => self.query_digests(member, entry, list).await,
-            reply => reply,
-        }
+        let reply = self.query_digests(member, entry, DigestScope::MessagesAfter { topic, after }).await?;
+        if let DigestReply::Messages(digest) = reply { Some(digest) } else { None }
     }
 
     async fn query_digests(&self, (node, member): &Member, entry: LogIndex, scope: DigestScope) -> Option<DigestReply> {
@@ -212,20 +184,18 @@ impl Verifier<'_> {
         self.writer.wait_until_applied(Some(entry)).await;
         self.consensus.replica().read(|machine| {
             let recorded = machine.recorded_digest(entry)?;
-            let topics = |after, limit| machine.topic_digests(entry, after, limit).map(DigestReply::Topics);
-            let messages = |topic, after, limit| machine.message_digests(topic, after, recorded.position, limit);
             match scope {
                 DigestScope::Whole => Some(DigestReply::Whole(recorded.digest)),
-                DigestScope::TopicsAfter { after } => topics(after, DIGESTS_PER_PAGE),
-                DigestScope::MessagesAfter { topic, after } => {
-                    Some(DigestReply::Messages(messages(topic, after, DIGESTS_PER_PAGE)))
+                DigestScope::TopicsAfter { after } => {
+                    machine.topic_digests(entry, after, DIGESTS_PER_PAGE).map(DigestReply::Topics)
                 }
-                DigestScope::Topics if machine.topic_count() > UNPAGED_DIGESTS_MAX => None,
-                DigestScope::Topics => topics(TopicId::default(), usize::MAX),
-                DigestScope::Messages { topic } => {
-                    let list = messages(topic, Position::ZERO, UNPAGED_DIGESTS_MAX + 1);
-                    (list.messages.len() <= UNPAGED_DIGESTS_MAX).then_some(DigestReply::Messages(list))
-                }
+                DigestScope::MessagesAfter { topic, after } => Some(DigestReply::Messages(machine.message_digests(
+                    topic,
+                    after,
+                    recorded.position,
+                    DIGESTS_PER_PAGE,
+                ))),
+                DigestScope::Reserved1 | DigestScope::Reserved2 => None,
             }
         })
     }

@@ -1,11 +1,8 @@
 //! The [calls](crate::consensus::call) that `node` handles. Their type codes are in [`kind`].
 
-use std::convert::identity;
-use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::call::{Body, Call, calls};
@@ -50,31 +47,13 @@ calls! {
 }
 
 /// Encoded commands that a follower forwards to the leader.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Propose {
     pub(crate) commands: Vec<Bytes>,
     /// The trace contexts of the commands whose traces are sampled.
     pub(crate) traces: Vec<TraceContext>,
-    /// The only term in which the leader may append the commands. Releases before 0.6.0 neither send nor read it.
-    pub(crate) term: Option<u64>,
-}
-
-impl Body for Propose {
-    /// Encodes the fields in the order in which releases added them, since older releases read only the first ones.
-    fn encode(&self) -> Bytes {
-        let Self { commands, traces, term } = self;
-        match term {
-            Some(term) => encode(&(commands, traces, term)),
-            None => encode(&(commands, traces)),
-        }
-    }
-
-    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        let (commands, rest) = decode_first(bytes)?;
-        let (traces, rest) = if rest.is_empty() { (Vec::new(), rest) } else { decode_first(rest)? };
-        let term = if rest.is_empty() { None } else { Some(decode(rest)?) };
-        Ok(Self { commands, traces, term })
-    }
+    /// The only term in which the leader may append the commands.
+    pub(crate) term: u64,
 }
 
 /// The leader's response to [`Propose`].
@@ -86,8 +65,8 @@ pub(crate) struct CountStreams {
     pub(crate) topics: Vec<TopicName>,
 }
 
-/// Asks a node for its status. `asker` identifies the caller and the health report that it already has. Older releases
-/// neither send nor read that field.
+/// Asks a node for its status. `asker` identifies the caller and the health report that it already has. A joining
+/// node sends none.
 #[derive(Debug, Default)]
 pub(crate) struct GetStatus {
     pub(super) asker: Option<Asker>,
@@ -103,48 +82,28 @@ impl Body for GetStatus {
     }
 }
 
-/// The response to [`GetStatus`]. Older versions send and read only its first fields, the first release only `status`.
+/// The response to [`GetStatus`].
 #[derive(Debug)]
 pub(crate) struct StatusReply {
     pub(super) status: Status,
     /// The time of the node's clock.
-    pub(super) time: Option<Timestamp>,
-    /// The newest data [format](crate::state::FormatVersion) that the node can read.
-    pub(super) format: Option<u8>,
+    pub(super) time: Timestamp,
     /// The node's [health report](crate::control::report), as JSON.
-    pub(super) report: Option<String>,
+    pub(super) report: String,
+    /// Only for a caller that has identified itself.
     pub(super) readings: Option<Readings>,
 }
 
 impl Body for StatusReply {
     fn encode(&self) -> Bytes {
-        let Self { status, time, format, report, readings } = self;
-        let fields = [
-            Some(encode(status)),
-            time.as_ref().map(encode),
-            format.as_ref().map(encode),
-            report.as_ref().map(encode),
-            readings.as_ref().map(encode),
-        ];
-        fields.into_iter().map_while(identity).collect::<Vec<_>>().concat().into()
+        let Self { status, time, report, readings } = self;
+        let fields = (status, time, status.format, report);
+        readings.as_ref().map_or_else(|| encode(&fields), |readings| encode(&(fields, readings)))
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        /// Decodes the next field. A failure empties `rest`, so all later fields are `None` too.
-        fn next<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
-            let (field, after) = decode_first(mem::take(rest)).ok()?;
-            *rest = after;
-            Some(field)
-        }
-
-        let (status, mut rest) = decode_first(bytes)?;
-        Ok(Self {
-            status,
-            time: next(&mut rest),
-            format: next(&mut rest),
-            report: next(&mut rest),
-            readings: next(&mut rest),
-        })
+        let ((status, time, format, report), rest) = decode_first(bytes)?;
+        Ok(Self { status: Status { format, ..status }, time, report, readings: decode(rest).ok() })
     }
 }
 
@@ -171,16 +130,18 @@ pub(crate) struct DigestRequest {
 pub(crate) enum DigestScope {
     /// One digest of the whole state.
     Whole,
-    /// The digest of each topic.
-    Topics,
-    /// The digests of the messages of a topic.
-    Messages { topic: TopicId },
-    /// One page of topic digests, starting after the topic `after`. An empty page marks the end. Older releases don't
-    /// respond.
-    TopicsAfter { after: TopicId },
-    /// One page of a topic's message digests, starting after the position `after`. An empty page marks the end. Older
-    /// releases don't respond.
-    MessagesAfter { topic: TopicId, after: Position },
+    // Postcard numbers variants by their position.
+    Reserved1,
+    Reserved2,
+    /// One page of topic digests, starting after the topic `after`. An empty page marks the end.
+    TopicsAfter {
+        after: TopicId,
+    },
+    /// One page of a topic's message digests, starting after the position `after`. An empty page marks the end.
+    MessagesAfter {
+        topic: TopicId,
+        after: Position,
+    },
 }
 
 /// The digests that a [`DigestRequest`] asked for. A node responds with `None` instead if it no longer has them for the
@@ -192,35 +153,34 @@ pub(crate) enum DigestReply {
     Messages(TopicDigest),
 }
 
-/// Asks for messages that are damaged on the sender's disk. The response has them as rows of a store. Older versions
-/// ignore it.
+/// Asks for messages that are damaged on the sender's disk. The response has them as rows of a store.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadMessages {
     pub(crate) topic: TopicName,
     pub(crate) positions: Range<Position>,
 }
 
-/// A node is about to exit after a fatal error. Older versions ignore it.
+/// A node is about to exit after a fatal error.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Failed {
     pub(crate) node: NodeId,
     pub(crate) error: String,
 }
 
-/// A node is about to exit because the leader contradicts its history. Releases before 0.6.0 ignore it.
+/// A node is about to exit because the leader contradicts its history.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Diverged {
     pub(crate) node: NodeId,
 }
 
 /// Announces that the sender is stopping and accepts no more writes. The receiver responds once the writes that it has
-/// forwarded to the sender are complete. Older releases don't respond.
+/// forwarded to the sender are complete.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Stopping {
     pub(crate) node: NodeId,
 }
 
-/// Asks the leader for the delivery status of its webhook. Older versions don't respond.
+/// Asks the leader for the delivery status of its webhook.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct AskWebhook {
     /// The position of a message or gap that the webhook should skip if it is stuck there.
@@ -246,8 +206,7 @@ pub(crate) struct Leave {
     pub(crate) node: NodeId,
 }
 
-/// Tells a node to move the streams beyond its fair share to other nodes. It responds with their number. Older releases
-/// don't respond.
+/// Tells a node to move the streams beyond its fair share to other nodes. It responds with their number.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Rebalance;
 
@@ -266,8 +225,7 @@ pub(crate) enum Discovered {
     /// A member of an existing cluster.
     Member {
         cluster: [u8; 16],
-        /// The member's startup status, or `None` if it is already running. Releases before 0.6.0 neither send nor read
-        /// this field.
+        /// The member's startup status, or `None` if it is already running.
         #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "default_if_absent")]
         starting: Option<StartingMember>,
     },
@@ -334,17 +292,17 @@ mod tests {
         let (node, index, position) = (NodeId::new(2), LogIndex::new(7), Position::new(9));
         let (cluster, topic) = ([b'c'; 16], TopicName::parse("news").expect("a name"));
         let member = ClusterNode::new("a:1".to_owned(), "http://a".to_owned(), true);
-        let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()], term: None };
+        let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()], term: 3 };
         let announce = Announce { node, member: member.clone().into() };
         let plan = Plan { cluster, voters: vec![member.clone()] };
         let sender = BootstrapPeer { member: member.clone(), instance: [b'i'; 16], expected: 3, plan: None };
-        let digests = DigestRequest { entry: index, scope: DigestScope::Topics };
+        let digests = DigestRequest { entry: index, scope: DigestScope::TopicsAfter { after: TopicId::default() } };
         let read = ReadMessages { topic: topic.clone(), positions: Position::ZERO..position };
         check_encoding(
             &propose,
             &Ok(Proposed { index, outcomes: Vec::new() }),
             8,
-            ["01036f6e65019ce380e491e4baa484bb8feaeca2c6b2f715b3c0a48bb7adeb5b01", "000700"],
+            ["01036f6e65019ce380e491e4baa484bb8feaeca2c6b2f715b3c0a48bb7adeb5b0103", "000700"],
         );
         let ephemeral = JoinEphemeral { member: member.clone() };
         check_encoding(&ephemeral, &Err(vec![node]), 25, ["03613a3108687474703a2f2f6101", "010102"]);
@@ -373,7 +331,7 @@ mod tests {
             &digests,
             &Some(DigestReply::Topics(vec![(TopicId::default(), Digest::default())])),
             15,
-            ["0701", "0101010000"],
+            ["070300", "0101010000"],
         );
         check_encoding(&CountSubscribers { topic }, &300, 16, ["046e657773", "ac02"]);
         check_encoding(
@@ -398,43 +356,13 @@ mod tests {
     fn the_encoding_of_a_status_is_stable() {
         let (position, version) = (Position::new(9), "1.0".to_owned());
         let status = Status { position, cpu: Some(0.5), cores: 2, connections: 3, version, draining: true, format: 4 };
-        let (time, report) = (Some(Timestamp::from_millis(1_000)), Some("{}".to_owned()));
+        let (time, report) = (Timestamp::from_millis(1_000), "{}".to_owned());
         check_encoding(
             &GetStatus::default(),
-            &StatusReply { status, time, format: Some(4), report, readings: None },
+            &StatusReply { status, time, report, readings: None },
             11,
             ["", "0901000000000000e03f020303312e3001e80704027b7d"],
         );
-    }
-
-    #[test]
-    fn a_status_from_an_older_version_is_decoded_without_the_newer_fields() {
-        let read = |bytes: Bytes| {
-            let StatusReply { time, format, report, .. } = StatusReply::decode(&bytes).expect("a status");
-            (time, format, report)
-        };
-        let (status, time) = (Status::default(), Timestamp::from_millis(1_000));
-        assert_eq!(read(encode(&status)), (None, None, None));
-        assert_eq!(read(encode(&(&status, time))), (Some(time), None, None));
-        assert_eq!(read(encode(&(&status, time, 4_u8))), (Some(time), Some(4), None));
-    }
-
-    #[test]
-    fn older_versions_send_and_read_only_the_first_fields_of_a_proposal() {
-        let commands = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
-        let traces = vec![trace(), trace()];
-        let current = Propose { commands: commands.clone(), traces: traces.clone(), term: Some(7) }.encode();
-
-        for (sent, expected) in [
-            (encode(&commands), (Vec::new(), None)),
-            (encode(&(&commands, &traces)), (traces.clone(), None)),
-            (current.clone(), (traces, Some(7))),
-        ] {
-            assert!(current.starts_with(&sent));
-            let read = Propose::decode(&sent).expect("a proposal");
-            assert_eq!(read.commands, commands);
-            assert_eq!((read.traces, read.term), expected);
-        }
     }
 
     #[test]
@@ -451,8 +379,8 @@ mod tests {
         let sender = BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
         let command = crate::state::log::Command::Tick.encode().as_bytes().clone();
         let corpus = [
-            Propose { commands: vec![command.clone(), command], traces: vec![trace()], term: Some(3) }.encode(),
-            encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Topics }),
+            Propose { commands: vec![command.clone(), command], traces: vec![trace()], term: 3 }.encode(),
+            encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Whole }),
             encode(&Join { member }),
             encode(&ReadMessages { topic: TopicName::hub(), positions: Position::ZERO..Position::new(7) }),
             encode(&Discover { sender, offer: Some(plan) }),

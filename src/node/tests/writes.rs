@@ -127,7 +127,8 @@ async fn a_stopping_node_refuses_new_writes_of_its_clients_and_of_other_nodes() 
 
     let own = publish(&node, "a", deadline()).await;
     assert!(matches!(own, Err(WriteError::Stopping)), "{own:?}");
-    let forwarded = node.writer().commit_forwarded(vec![publish_command()], None, Vec::new()).await;
+    let forwarded =
+        node.writer().commit_forwarded(vec![publish_command()], node.consensus().leadership().term, Vec::new()).await;
     assert_eq!(forwarded, Err(ProposeError::Stopping));
     assert!(!node.knows_topic(&topic()));
 }

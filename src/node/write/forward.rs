@@ -171,7 +171,7 @@ async fn forward(
     let deadline = contexts.iter().map(|context| context.deadline).max().unwrap_or_else(Instant::now);
     let commands = commands.iter().map(|command| command.as_bytes().clone()).collect();
     let traces = contexts.into_iter().filter_map(|context| context.trace).collect();
-    let propose = Propose { commands, traces, term: Some(term) };
+    let propose = Propose { commands, traces, term };
 
     tokio::select! {
         result = send(&peer, gate, &propose, deadline) => result,

@@ -318,7 +318,7 @@ async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_al
 
     let url = format!("{}/cluster", cluster.url(open));
     let notice = wait_until("/cluster has the notice", async || {
-        let response = cluster.client.request(Method::GET, &url).header("user-agent", "curl").send().await.ok()?;
+        let response = cluster.client.request(Method::GET, &url).send().await.ok()?;
         let body: Value = serde_json::from_slice(&response.bytes().await.ok()?).ok()?;
         body["health"]["findings"]
             .as_array()?
@@ -340,7 +340,7 @@ async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_al
     for (rights, is_shown) in [(&["--admin"][..], true), (&["--subscribe", "news"], false)] {
         let token = stdout_of(&[&["token", "create", "--secret-file", &secret], rights].concat());
         let request = cluster.client.request(Method::GET, &format!("{}/cluster", cluster.url(0)));
-        let response = cluster.client.send(request.header("user-agent", "curl").bearer_auth(token.trim())).await;
+        let response = cluster.client.send(request.bearer_auth(token.trim())).await;
         assert_eq!(response.expect(200).json().to_string().contains(text), is_shown, "{rights:?}");
     }
 
