@@ -68,16 +68,16 @@ impl<T> Cache<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::{Principal, Rights};
+    use crate::auth::{Credential, Rights};
 
     #[test]
     fn the_oldest_token_is_evicted() {
         let cache = Cache::default();
-        let principal = Arc::new(Principal::anonymous(Rights::default()));
+        let credential = Arc::new(Credential::anonymous(Rights::default()));
         let token = |number: usize| Fingerprint::of(&number.to_string());
         for number in 0..=TOKENS_MAX {
-            cache.insert(token(number), &principal);
-            cache.insert(token(number), &principal);
+            cache.insert(token(number), &credential);
+            cache.insert(token(number), &credential);
         }
         assert!(cache.get(token(0)).is_none());
         assert!(cache.get(token(1)).is_some() && cache.get(token(TOKENS_MAX)).is_some());

@@ -1,6 +1,5 @@
 //! The claims of tokens.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -8,7 +7,7 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use super::raw_claims::{Audience, BadClaim, List, Name, NumericDate, RawClaims};
-use super::{Credential, Principal, Rights, TokenRules, UnsignedToken};
+use super::{Credential, Rights, TokenRules, UnsignedToken};
 use crate::domain::{JsonText, MemberData, Pattern, PatternError, Timestamp, TokenIdentity};
 
 /// The placeholder for the token's subject in patterns.
@@ -25,7 +24,7 @@ pub enum ClaimError {
     NoExpiry,
     #[error("the token has expired")]
     Expired,
-    /// See [`TokenPolicy::life_max`](super::TokenPolicy::life_max).
+    /// See [`TokenRules::life_max`](super::TokenRules::life_max).
     #[error("the token's `exp` is more than {} seconds away", max.as_secs())]
     TooLong { max: Duration },
     #[error("the token is not valid yet: its `nbf` is in the future")]
@@ -43,9 +42,6 @@ pub enum ClaimError {
     /// The subject can't be inserted into a pattern.
     #[error("a pattern of the token has {SUBJECT}, but its `sub` is missing or contains `:` or `*`")]
     Subject,
-    /// This error is never returned, because an oversized `repl.data` claim is trimmed instead.
-    #[error("the token's `repl.data` is larger than {} bytes, or nested too deeply", MemberData::LEN_BYTES_MAX)]
-    Data,
     #[error("`{pattern}` in the token is not a pattern: {source}")]
     Pattern { pattern: String, source: PatternError },
 }
@@ -63,7 +59,6 @@ impl ClaimError {
             Self::Name { .. } => "name",
             Self::Subject => "subject",
             Self::Pattern { .. } => "pattern",
-            Self::Data => "data",
         }
     }
 
@@ -76,7 +71,7 @@ impl ClaimError {
             Self::Issuer => "iss",
             Self::Name { claim } => claim,
             Self::Subject => "sub",
-            Self::Pattern { .. } | Self::Data => "repl",
+            Self::Pattern { .. } => "repl",
         }
     }
 }
@@ -165,7 +160,7 @@ impl Claims {
             rights.subscribe.extend(pattern("inbox:{sub}", self.sub.as_deref()));
         }
 
-        let principal = Arc::new(Principal {
+        Ok(Credential {
             rights,
             data: self.repl.data(),
             bearer: TokenIdentity {
@@ -176,9 +171,6 @@ impl Claims {
                 ticket: None,
             },
             expires_at: Some(expires_at),
-        });
-        Ok(Credential {
-            principal,
             is_service: self.repl.service,
             is_personal: self.is_personal,
             may_lift: self.repl.lift,

@@ -1,14 +1,17 @@
 //! What a verified token, ticket or session says about its holder.
 
-use std::sync::Arc;
+use super::Rights;
+use crate::domain::{KeyScope, MemberData, Pattern, Timestamp, TokenIdentity, TokenKey, TopicName};
 
-use super::{Principal, Rights};
-use crate::domain::{KeyScope, Pattern, TokenKey, TopicName};
-
-/// A [`Principal`] with further attributes. They can't be added to that type, because its fields are a released API.
-#[derive(Debug)]
+/// The sender of a request, and what they may do.
+#[derive(Debug, Default)]
 pub(crate) struct Credential {
-    pub(crate) principal: Arc<Principal>,
+    pub(crate) bearer: TokenIdentity,
+    /// When the token, ticket or session expires. `None` for anonymous clients.
+    pub(crate) expires_at: Option<Timestamp>,
+    pub(crate) rights: Rights,
+    /// User data that others see in presence lists.
+    pub(crate) data: Option<MemberData>,
     /// Whether the holder is a backend that is exempt from per-user limits.
     pub(crate) is_service: bool,
     /// Whether the holder is a person. This can be true without a subject: for a guest's session, or for a token that
@@ -18,33 +21,29 @@ pub(crate) struct Credential {
     pub(crate) may_lift: bool,
     /// The key that verified the token. A ticket inherits the key of the token that created it.
     pub(crate) key: Option<TokenKey>,
-    /// The index in `principal.rights.publish` of the pattern that `--inboxes` grants to every user. Unlike a publish
+    /// The index in `rights.publish` of the pattern that `--inboxes` grants to every user. Unlike a publish
     /// right from the token, this pattern doesn't let the holder list or inspect the topics.
     pub(super) inbox_right_index: Option<usize>,
     /// Whether the rights come from the node's [templates](super::UserTemplates) instead of the token.
     pub(super) has_template_rights: bool,
 }
 
-impl From<Arc<Principal>> for Credential {
-    fn from(principal: Arc<Principal>) -> Self {
-        let is_personal = principal.bearer.subject.is_some();
-        Self {
-            principal,
-            is_service: false,
-            is_personal,
-            may_lift: false,
-            key: None,
-            inbox_right_index: None,
-            has_template_rights: false,
-        }
-    }
-}
-
 impl Credential {
+    /// A client without a token.
+    pub(crate) fn anonymous(rights: Rights) -> Self {
+        Self { rights, ..Self::default() }
+    }
+
+    /// The holder of a ticket, or anyone else who has only the given rights.
+    pub(crate) fn new(bearer: TokenIdentity, expires_at: Timestamp, rights: Rights, data: Option<MemberData>) -> Self {
+        let is_personal = bearer.subject.is_some();
+        Self { bearer, expires_at: Some(expires_at), rights, data, is_personal, ..Self::default() }
+    }
+
     /// Whether both credentials allow the same requests, as long as they are valid.
     pub(crate) fn has_same_permissions(&self, other: &Self) -> bool {
-        self.principal.rights == other.principal.rights
-            && self.principal.bearer.subject == other.principal.bearer.subject
+        self.rights == other.rights
+            && self.bearer.subject == other.bearer.subject
             && self.is_service == other.is_service
             && self.may_lift == other.may_lift
             && self.inbox_right_index == other.inbox_right_index
@@ -56,9 +55,8 @@ impl Credential {
 
     /// Adds the patterns that the node's templates yield for the holder.
     pub(super) fn add_template_rights(&mut self, subscribe: Vec<Pattern>, publish: Vec<Pattern>) {
-        let rights = &mut Arc::make_mut(&mut self.principal).rights;
-        rights.subscribe.extend(subscribe);
-        rights.publish.extend(publish);
+        self.rights.subscribe.extend(subscribe);
+        self.rights.publish.extend(publish);
         self.has_template_rights = true;
     }
 
@@ -67,14 +65,14 @@ impl Credential {
         // A pointer and a length, two reference counts, and the allocator's padding.
         const OVERHEAD_BYTES: usize = 48;
 
-        let Rights { publish, subscribe, manage, presence, admin: _ } = &self.principal.rights;
+        let Rights { publish, subscribe, manage, presence, admin: _ } = &self.rights;
         let patterns = [publish, subscribe, manage, presence].into_iter().flatten();
         patterns.map(|pattern| OVERHEAD_BYTES + pattern.as_str().len()).sum()
     }
 
     /// The topics that the holder may list and inspect.
     pub(crate) fn visible(&self) -> impl Iterator<Item = &Pattern> {
-        self.explicit_publish_rights().chain(&self.principal.rights.subscribe).chain(&self.principal.rights.manage)
+        self.explicit_publish_rights().chain(&self.rights.subscribe).chain(&self.rights.manage)
     }
 
     /// Whether the holder has a right to publish, other than those that `--inboxes` and `--user-publish` grant to users.
@@ -84,7 +82,7 @@ impl Credential {
 
     /// Whether the holder is an operator or a backend, rather than an end user.
     pub(crate) fn is_operator_or_backend(&self) -> bool {
-        let rights = &self.principal.rights;
+        let rights = &self.rights;
         rights.admin || self.is_service || !self.is_personal || rights.manage.contains(&Pattern::all())
     }
 
@@ -105,14 +103,14 @@ impl Credential {
     pub(crate) fn key_scope(&self, inbox: &TopicName) -> KeyScope {
         let is_general = |right: &Pattern| right.matches(inbox) && right.literal_prefix().is_empty();
         let is_backend = self.is_service || self.explicit_publish_rights().any(is_general);
-        match self.principal.bearer.subject.as_deref() {
+        match self.bearer.subject.as_deref() {
             Some(subject) if !is_backend => KeyScope::of_subject(subject),
             _ => KeyScope::of_rights(self.explicit_publish_rights().map(Pattern::as_str)),
         }
     }
 
     fn explicit_publish_rights(&self) -> impl Iterator<Item = &Pattern> {
-        let all = self.principal.rights.publish.iter().enumerate();
+        let all = self.rights.publish.iter().enumerate();
         all.filter(|(at, _)| Some(*at) != self.inbox_right_index).map(|(_, pattern)| pattern)
     }
 }

@@ -1,12 +1,12 @@
 //! Authentication and authorisation: tokens, the keys that verify them, and their permissions.
 //!
 //! A token is a JWT that the application signs. Nodes only verify it, with a [`TokenVerifier`], whose keys can be
-//! replaced. A verified token gives a [`Principal`]: its identity, its expiry, and its [`Rights`], which are patterns
+//! replaced. A verified token gives a [`Credential`]: its identity, its expiry, and its [`Rights`], which are patterns
 //! for topic names. Clients without a token have the anonymous rights.
 //!
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.
-//! - Every token expires, at most [`TokenPolicy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
+//! - Every token expires, at most [`TokenRules::life_max`] from now, unless the Mercure hub accepts legacy tokens.
 //! - A token with an invalid claim is refused as a whole. So is one with a [rejected claim](TokenRules::rejected_claims).
 //! - The rules of `--token-reject-claim` only ever refuse: they admit no token and change no permission. A rejected
 //!   token is never cached, or passed to the auth URL.
@@ -41,11 +41,10 @@ pub(crate) use self::credential::Credential;
 pub(crate) use self::hub::{AUTHORIZATION_DETAILS_TYPE, Grants, HubPolicy, HubTokenError};
 pub use self::jwks_refresh::UnknownKeyIds;
 pub use self::key::{KeyError, KeySet};
-pub use self::rights::{Action, Principal, Refused, Rights};
+pub use self::rights::{Action, Refused, Rights};
 pub(crate) use self::session::SessionError;
 pub(crate) use self::signing::UnsignedToken;
 pub use self::signing::{SigningError, SigningKey};
 pub(crate) use self::token_rules::TokenRules;
 pub(crate) use self::user_templates::{Omission, UserTemplates};
-pub(crate) use self::verifier::RefusedToken;
-pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenPolicy, TokenVerifier};
+pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenVerifier};

@@ -1,6 +1,6 @@
 //! Rights: what a client may do, as patterns for topic names.
 
-use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TopicName, UserId};
+use crate::domain::{Pattern, Selection, TopicName, UserId};
 
 /// An action on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,25 +91,6 @@ impl Rights {
             Action::Subscribe => &self.subscribe,
             Action::Manage => &self.manage,
         }
-    }
-}
-
-/// The sender of a request. `bearer` is its identity, from a token or a ticket.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Principal {
-    pub bearer: TokenIdentity,
-    /// When the token or ticket expires. `None` for anonymous clients.
-    pub expires_at: Option<Timestamp>,
-    pub rights: Rights,
-    /// User data that others see in presence lists.
-    pub data: Option<MemberData>,
-}
-
-impl Principal {
-    /// A client without a token.
-    #[must_use]
-    pub fn anonymous(rights: Rights) -> Self {
-        Self { bearer: TokenIdentity::default(), expires_at: None, rights, data: None }
     }
 }
 

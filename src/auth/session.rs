@@ -1,6 +1,5 @@
 //! The claims of a session, with which the application answers a call to its auth URL.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -54,9 +53,8 @@ pub(super) fn accept(
 
     // A session also gets the anonymous rights. Browsers always send their cookies, so a signed-in user would otherwise
     // lose access to public topics.
-    let rights = &mut Arc::make_mut(&mut credential.principal).rights;
-    rights.subscribe.extend_from_slice(&anonymous.subscribe);
-    rights.publish.extend_from_slice(&anonymous.publish);
+    credential.rights.subscribe.extend_from_slice(&anonymous.subscribe);
+    credential.rights.publish.extend_from_slice(&anonymous.publish);
     Ok(Some(credential))
 }
 
@@ -71,10 +69,10 @@ mod tests {
         let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
         match accept(json.as_bytes(), &TokenRules::default(), &Rights::default(), now, now) {
             Ok(None) => "nobody".to_owned(),
-            Ok(Some(Credential { principal, .. })) => {
-                let left = principal.expires_at.expect("it expires").since(now).as_secs();
-                let topics: Vec<_> = principal.rights.subscribe.iter().map(|pattern| pattern.as_str()).collect();
-                format!("{} {left} {topics:?}", principal.bearer.subject.as_deref().unwrap_or("-"))
+            Ok(Some(credential)) => {
+                let left = credential.expires_at.expect("it expires").since(now).as_secs();
+                let topics: Vec<_> = credential.rights.subscribe.iter().map(|pattern| pattern.as_str()).collect();
+                format!("{} {left} {topics:?}", credential.bearer.subject.as_deref().unwrap_or("-"))
             }
             Err(error) => error.to_string(),
         }

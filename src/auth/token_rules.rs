@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::TokenPolicy;
+use super::UserTemplates;
 use super::raw_claims::RawClaims;
 use crate::domain::ClaimRule;
 
-/// What a node checks in addition to a token's signature. [`TokenPolicy`] is the part that the library offers.
+/// What a node checks in addition to a token's signature.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenRules {
     /// `aud` must include one of these. If there are none, it is not checked.
@@ -17,10 +17,14 @@ pub(crate) struct TokenRules {
     pub(crate) issuers: Vec<String>,
     /// A token that matches one of these is rejected.
     pub(crate) rejected_claims: Vec<ClaimRule>,
-    /// See [`TokenPolicy::life_max`].
+    /// The maximum remaining lifetime: the time until `exp`.
     pub(crate) life_max: Duration,
-    /// See [`TokenPolicy::inboxes`].
+    /// Whether users may publish to all inboxes (the per-user topics `inbox:USER`), and read their own.
     pub(crate) inboxes: bool,
+    /// The claim that names the user.
+    pub(crate) subject_claim: String,
+    /// The rights of users whose tokens have no `repl` claim.
+    pub(crate) user_templates: UserTemplates,
 }
 
 /// The token matches a rule of `--token-reject-claim`. Holds the claim's name.
@@ -30,27 +34,23 @@ pub(crate) struct RejectedClaim(String);
 
 impl Default for TokenRules {
     fn default() -> Self {
-        TokenPolicy::default().into()
-    }
-}
-
-impl From<TokenPolicy> for TokenRules {
-    fn from(TokenPolicy { audience, issuer, life_max, inboxes }: TokenPolicy) -> Self {
         Self {
-            audiences: Vec::from_iter(audience),
-            issuers: Vec::from_iter(issuer),
+            audiences: Vec::new(),
+            issuers: Vec::new(),
             rejected_claims: Vec::new(),
-            life_max,
-            inboxes,
+            life_max: Duration::from_secs(86_400),
+            inboxes: false,
+            subject_claim: "sub".to_owned(),
+            user_templates: UserTemplates::default(),
         }
     }
 }
 
 impl TokenRules {
-    /// The first claim for which the token is rejected. As in templates, `sub` stands for `subject_claim`.
-    pub(super) fn rejected_claim(&self, claims: &RawClaims, subject_claim: &str) -> Option<RejectedClaim> {
+    /// The first claim for which the token is rejected. As in templates, `sub` stands for the subject claim.
+    pub(super) fn rejected_claim(&self, claims: &RawClaims) -> Option<RejectedClaim> {
         self.rejected_claims.iter().find_map(|rule| {
-            let name = if rule.claim() == "sub" { subject_claim } else { rule.claim() };
+            let name = if rule.claim() == "sub" { &self.subject_claim } else { rule.claim() };
             // A claim that can't be parsed may hide the value that the rule is meant to reject.
             let is_rejected = claims.find(name).is_none_or(|value| rule.matches(&value));
             is_rejected.then(|| RejectedClaim(name.to_owned()))

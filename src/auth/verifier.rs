@@ -21,8 +21,8 @@ use super::jwks_refresh::{JwksRefresh, UnknownKeyIds};
 use super::key::Key;
 use super::raw_claims::RawClaims;
 use super::token_rules::{RejectedClaim, TokenRules};
-use super::user_templates::{Expansion, Omission, OmissionReason, TooManyPatterns, UserTemplates};
-use super::{ClaimError, Credential, KeySet, Principal, Rights, SessionError, session};
+use super::user_templates::{Expansion, Omission, OmissionReason, TooManyPatterns};
+use super::{ClaimError, Credential, KeySet, Rights, SessionError, session};
 use crate::domain::{Timestamp, TokenKey, json_error};
 use crate::mercure::HubUrl;
 
@@ -30,32 +30,12 @@ use crate::mercure::HubUrl;
 /// bytes each.
 pub const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
-/// Token validation rules, checked in addition to the signature.
-#[derive(Clone, Debug)]
-pub struct TokenPolicy {
-    /// The audience that `aud` must include.
-    pub audience: Option<String>,
-    /// The required `iss`.
-    pub issuer: Option<String>,
-    /// The maximum remaining lifetime: the time until `exp`.
-    pub life_max: Duration,
-    /// Whether users may publish to all inboxes (the per-user topics `inbox:USER`), and read their own.
-    pub inboxes: bool,
-}
-
-impl Default for TokenPolicy {
-    fn default() -> Self {
-        Self { audience: None, issuer: None, life_max: Duration::from_secs(86_400), inboxes: false }
-    }
-}
-
 /// Why a token is refused.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TokenError {
     /// See [`TOKEN_BYTES_MAX`].
     #[error("the token has more than {TOKEN_BYTES_MAX} bytes")]
     TooLarge,
-    /// Not a JWT, or claims have the wrong types.
     #[error("the token is not a JWT, or its claims have the wrong types")]
     Malformed,
     /// `none`, or another unsupported algorithm.
@@ -77,72 +57,54 @@ pub enum TokenError {
     /// The signature is valid, but a claim is not accepted.
     #[error(transparent)]
     Claim(#[from] ClaimError),
-}
-
-impl TokenError {
-    /// Whether none of the keys verified the token, so it may be meant for another service.
-    #[must_use]
-    pub fn may_be_for_another_service(&self) -> bool {
-        !matches!(self, Self::Claim(_))
-    }
-
-    /// The error in one word, for metrics.
-    #[must_use]
-    pub fn reason(&self) -> &'static str {
-        match self {
-            Self::TooLarge => "too_large",
-            Self::Malformed => "malformed",
-            Self::Algorithm => "algorithm",
-            Self::Critical => "critical",
-            Self::UnknownKey => "unknown_key",
-            Self::NewKey => "new_key",
-            Self::Signature => "signature",
-            Self::Claim(claim) => claim.reason(),
-        }
-    }
-}
-
-/// A [`TokenError`] with more detail. That enum is a released API, so it can't get new variants.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub(crate) enum RefusedToken {
-    #[error(transparent)]
-    Token(#[from] TokenError),
     /// A claim is unknown to this version, or has the wrong type.
     #[error("the token's claims can't be read: {0}")]
-    Claims(String),
+    UnreadableClaims(String),
     /// The token is for another audience, or from another issuer.
     #[error("{error}: `{claim}` is {quoted}")]
-    Mismatch { error: TokenError, claim: &'static str, quoted: String },
+    Mismatch { error: ClaimError, claim: &'static str, quoted: String },
     #[error(transparent)]
     TooManyPatterns(#[from] TooManyPatterns),
     #[error(transparent)]
     Rejected(#[from] RejectedClaim),
 }
 
-impl RefusedToken {
-    pub(crate) fn error(&self) -> &TokenError {
-        match self {
-            Self::Token(error) | Self::Mismatch { error, .. } => error,
-            Self::Claims(_) | Self::Rejected(_) => &TokenError::Malformed,
-            Self::TooManyPatterns(_) => &TokenError::TooLarge,
-        }
-    }
-
+impl TokenError {
     pub(crate) fn has_valid_signature(&self) -> bool {
         match self {
-            Self::Token(error) => matches!(error, TokenError::Claim(_)),
-            Self::Claims(_) | Self::Mismatch { .. } | Self::TooManyPatterns(_) | Self::Rejected(_) => true,
+            Self::TooLarge
+            | Self::Malformed
+            | Self::Algorithm
+            | Self::Critical
+            | Self::UnknownKey
+            | Self::NewKey
+            | Self::Signature => false,
+            Self::Claim(_)
+            | Self::UnreadableClaims(_)
+            | Self::Mismatch { .. }
+            | Self::TooManyPatterns(_)
+            | Self::Rejected(_) => true,
         }
     }
 
-    /// See [`TokenError::may_be_for_another_service`].
+    /// Whether none of the keys verified the token, or its claims have another form than this node expects.
     pub(crate) fn may_be_for_another_service(&self) -> bool {
-        !matches!(self, Self::Rejected(_)) && self.error().may_be_for_another_service()
+        !matches!(self, Self::Claim(_) | Self::Mismatch { .. } | Self::Rejected(_))
     }
 
     /// The error in one word, for metrics.
     pub(crate) fn reason(&self) -> &'static str {
-        if matches!(self, Self::Rejected(_)) { "rejected_claim" } else { self.error().reason() }
+        match self {
+            Self::TooLarge | Self::TooManyPatterns(_) => "too_large",
+            Self::Malformed | Self::UnreadableClaims(_) => "malformed",
+            Self::Algorithm => "algorithm",
+            Self::Critical => "critical",
+            Self::UnknownKey => "unknown_key",
+            Self::NewKey => "new_key",
+            Self::Signature => "signature",
+            Self::Claim(error) | Self::Mismatch { error, .. } => error.reason(),
+            Self::Rejected(_) => "rejected_claim",
+        }
     }
 }
 
@@ -150,9 +112,6 @@ impl RefusedToken {
 #[derive(Debug)]
 pub struct TokenVerifier {
     rules: TokenRules,
-    /// The claim that names the user.
-    subject_claim: String,
-    user_templates: UserTemplates,
     anonymous: Arc<Credential>,
     cached_keys: RwLock<Arc<CachedKeys>>,
     /// Set if keys are fetched from a JWKS URL at run time.
@@ -173,18 +132,10 @@ struct CachedKeys {
 
 impl TokenVerifier {
     /// Accepts tokens that are signed with these keys. Clients without a token have the rights `anonymous`.
-    #[must_use]
-    pub fn new(keys: KeySet, policy: TokenPolicy, anonymous: Rights) -> Self {
-        Self::with_rules(keys, policy.into(), anonymous)
-    }
-
-    /// Like [`Self::new`], with all the rules that a node can have.
-    pub(crate) fn with_rules(keys: KeySet, rules: TokenRules, anonymous: Rights) -> Self {
+    pub(crate) fn new(keys: KeySet, rules: TokenRules, anonymous: Rights) -> Self {
         Self {
             rules,
-            subject_claim: "sub".to_owned(),
-            user_templates: UserTemplates::default(),
-            anonymous: Arc::new(Arc::new(Principal::anonymous(anonymous)).into()),
+            anonymous: Arc::new(Credential::anonymous(anonymous)),
             cached_keys: RwLock::new(Arc::new(CachedKeys::default().replaced_by(keys))),
             jwks_refresh: OnceLock::new(),
             key_removed: Notify::new(),
@@ -192,22 +143,8 @@ impl TokenVerifier {
         }
     }
 
-    /// Takes the subject of tokens from this claim instead of `sub`.
-    pub(crate) fn with_subject_claim(self, subject_claim: String) -> Self {
-        Self { subject_claim, ..self }
-    }
-
-    /// Derives the rights of users whose tokens have no `repl` claim from these templates.
-    pub(crate) fn with_user_templates(self, user_templates: UserTemplates) -> Self {
-        Self { user_templates, ..self }
-    }
-
     pub(crate) fn rules(&self) -> &TokenRules {
         &self.rules
-    }
-
-    pub(crate) fn user_templates(&self) -> &UserTemplates {
-        &self.user_templates
     }
 
     /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
@@ -277,13 +214,8 @@ impl TokenVerifier {
         if self.jwks_refresh.get().is_some() { None } else { Some(self.keys().keys.check_values(cluster)) }
     }
 
-    /// The principal of clients without a token.
-    #[must_use]
-    pub fn anonymous(&self) -> &Arc<Principal> {
-        &self.anonymous.principal
-    }
-
-    pub(crate) fn anonymous_credential(&self) -> Arc<Credential> {
+    /// The credential of clients without a token.
+    pub(crate) fn anonymous(&self) -> Arc<Credential> {
         Arc::clone(&self.anonymous)
     }
 
@@ -293,7 +225,7 @@ impl TokenVerifier {
         self.rules.life_max
     }
 
-    /// How many tokens were accepted that name an audience, although the policy requires none. They may be meant for another
+    /// How many tokens were accepted that name an audience, although the rules require none. They may be meant for another
     /// application of the same issuer.
     #[must_use]
     pub fn unchecked_audiences(&self) -> u64 {
@@ -301,21 +233,12 @@ impl TokenVerifier {
     }
 
     /// Verifies a token.
-    ///
-    /// # Errors
-    /// See [`TokenError`].
-    pub fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Principal>, TokenError> {
-        let credential = self.credential(token, now).map_err(|refused| refused.error().clone())?;
-        Ok(Arc::clone(&credential.principal))
-    }
-
-    /// Like [`Self::verify`], but returns the full credential, or a more detailed error.
-    pub(crate) fn credential(&self, token: &str, now: Timestamp) -> Result<Arc<Credential>, RefusedToken> {
+    pub(crate) fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Credential>, TokenError> {
         let cached_keys = self.keys_for(token)?;
         let fingerprint = Fingerprint::of(token);
         if let Some(cached) = cached_keys.verified.get(fingerprint) {
-            let expired = cached.principal.expires_at.is_some_and(|expires_at| expires_at <= now);
-            return if expired { Err(TokenError::Claim(ClaimError::Expired).into()) } else { Ok(cached) };
+            let expired = cached.expires_at.is_some_and(|expires_at| expires_at <= now);
+            return if expired { Err(ClaimError::Expired.into()) } else { Ok(cached) };
         }
 
         let (credential, _) = self.verify_uncached(&cached_keys, token, now)?;
@@ -324,8 +247,8 @@ impl TokenVerifier {
         Ok(credential)
     }
 
-    /// Like [`Self::credential`], but also returns why templates yield no pattern for the token.
-    pub(crate) fn explain(&self, token: &str, now: Timestamp) -> Result<(Credential, Vec<Omission>), RefusedToken> {
+    /// Like [`Self::verify`], but also returns why templates yield no pattern for the token.
+    pub(crate) fn explain(&self, token: &str, now: Timestamp) -> Result<(Credential, Vec<Omission>), TokenError> {
         let cached_keys = self.keys_for(token)?;
         self.verify_uncached(&cached_keys, token, now)
     }
@@ -335,28 +258,29 @@ impl TokenVerifier {
         cached_keys: &CachedKeys,
         token: &str,
         now: Timestamp,
-    ) -> Result<(Credential, Vec<Omission>), RefusedToken> {
+    ) -> Result<(Credential, Vec<Omission>), TokenError> {
         let (raw, key) = self.verify_signature::<RawClaims>(cached_keys, &header(token)?, token, now)?;
-        let claims = Claims::read(&raw, &self.subject_claim).map_err(|bad| RefusedToken::Claims(bad.to_string()));
+        let claims =
+            Claims::read(&raw, &self.rules.subject_claim).map_err(|bad| TokenError::UnreadableClaims(bad.to_string()));
         let has_unchecked_audience = self.rules.audiences.is_empty() && claims.as_ref().is_ok_and(Claims::has_audience);
         let accepted =
             claims.and_then(|claims| claims.accept(&self.rules, now).map_err(|error| self.refusal(error, &raw)));
 
         // A rejected claim takes precedence over the errors after which a request may try other credentials.
-        if accepted.as_ref().err().is_none_or(RefusedToken::may_be_for_another_service)
-            && let Some(rejected) = self.rules.rejected_claim(&raw, &self.subject_claim)
+        if accepted.as_ref().err().is_none_or(TokenError::may_be_for_another_service)
+            && let Some(rejected) = self.rules.rejected_claim(&raw)
         {
             return Err(rejected.into());
         }
         let mut credential = accepted?;
 
-        let omissions = match credential.principal.bearer.subject.as_deref() {
-            _ if raw.contains("repl") => self.user_templates.omit_all(&OmissionReason::OwnRights),
-            None => self.user_templates.omit_all(&OmissionReason::NoUser),
+        let omissions = match credential.bearer.subject.as_deref() {
+            _ if raw.contains("repl") => self.rules.user_templates.omit_all(&OmissionReason::OwnRights),
+            None => self.rules.user_templates.omit_all(&OmissionReason::NoUser),
             // The issuer may have signed the token for another application.
-            Some(_) if has_unchecked_audience => self.user_templates.omit_all(&OmissionReason::UncheckedAudience),
+            Some(_) if has_unchecked_audience => self.rules.user_templates.omit_all(&OmissionReason::UncheckedAudience),
             Some(user) => {
-                let Expansion { subscribe, publish, omissions } = self.user_templates.expand(user, &raw)?;
+                let Expansion { subscribe, publish, omissions } = self.rules.user_templates.expand(user, &raw)?;
                 credential.add_template_rights(subscribe, publish);
                 omissions
             }
@@ -369,16 +293,16 @@ impl TokenVerifier {
     }
 
     /// Adds the claim's value to an error, if that helps to correct the node's settings.
-    fn refusal(&self, error: ClaimError, raw: &RawClaims) -> RefusedToken {
+    fn refusal(&self, error: ClaimError, raw: &RawClaims) -> TokenError {
         let claim = match error.claim() {
-            "sub" if self.subject_claim != "sub" => {
-                return RefusedToken::Claims(raw.bad_claim(&self.subject_claim, &error).to_string());
+            "sub" if self.rules.subject_claim != "sub" => {
+                return TokenError::UnreadableClaims(raw.bad_claim(&self.rules.subject_claim, &error).to_string());
             }
             "aud" if !raw.contains("aud") && raw.contains("client_id") => "client_id",
             claim @ ("aud" | "iss") => claim,
-            _ => return TokenError::Claim(error).into(),
+            _ => return error.into(),
         };
-        RefusedToken::Mismatch { error: error.into(), claim, quoted: raw.quote(claim) }
+        TokenError::Mismatch { error, claim, quoted: raw.quote(claim) }
     }
 
     /// The subject of a token with a valid signature, even if the token is expired or otherwise unusable. Returns
@@ -387,13 +311,13 @@ impl TokenVerifier {
     pub(crate) fn signed_subject(&self, token: &str) -> Option<String> {
         let cached_keys = self.keys_for(token).ok()?;
         if let Some(cached) = cached_keys.verified.get(Fingerprint::of(token)) {
-            return cached.principal.bearer.subject.clone();
+            return cached.bearer.subject.clone();
         }
 
         let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;
         // Ignore the rights, since a malformed `repl` claim may be the reason why the token was refused.
         raw.remove("repl");
-        Claims::read(&raw, &self.subject_claim).ok()?.into_subject(&self.rules)
+        Claims::read(&raw, &self.rules.subject_claim).ok()?.into_subject(&self.rules)
     }
 
     /// Accepts the claims in the application's forward-auth response. Returns `None` if nobody is signed in.
@@ -403,7 +327,7 @@ impl TokenVerifier {
         requested_at: Timestamp,
         now: Timestamp,
     ) -> Result<Option<Credential>, SessionError> {
-        session::accept(json, &self.rules, &self.anonymous().rights, requested_at, now)
+        session::accept(json, &self.rules, &self.anonymous.rights, requested_at, now)
     }
 
     /// Verifies a token that was sent to the Mercure hub at this URL.
@@ -423,8 +347,7 @@ impl TokenVerifier {
         }
 
         let header = header(token)?;
-        let signed = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now);
-        let (claims, key) = signed.map_err(|refused| refused.error().clone())?;
+        let (claims, key) = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now)?;
         let mut grants = claims.accept(&header, policy, self.rules.life_max, hub, now)?;
         grants.key = key;
 
@@ -452,12 +375,12 @@ impl TokenVerifier {
         header: &Header,
         token: &str,
         now: Timestamp,
-    ) -> Result<(C, Option<TokenKey>), RefusedToken> {
+    ) -> Result<(C, Option<TokenKey>), TokenError> {
         match claims(keys, header, token) {
             Ok((claims, key)) => Ok((claims, in_use.get(&key.hash()).cloned())),
-            Err(RefusedToken::Token(error @ (TokenError::UnknownKey | TokenError::Signature))) => {
+            Err(error @ (TokenError::UnknownKey | TokenError::Signature)) => {
                 let will_fetch = self.request_key_fetch(keys, header, token, now);
-                Err(RefusedToken::Token(if will_fetch { TokenError::NewKey } else { error }))
+                Err(if will_fetch { TokenError::NewKey } else { error })
             }
             Err(error) => Err(error),
         }
@@ -510,20 +433,20 @@ fn claims<'a, C: DeserializeOwned>(
     keys: &'a KeySet,
     header: &'a Header,
     token: &str,
-) -> Result<(C, &'a Key), RefusedToken> {
+) -> Result<(C, &'a Key), TokenError> {
     let mut outcome = TokenError::UnknownKey;
     for key in keys.candidates(header.alg, header.kid.as_deref()) {
         match jsonwebtoken::decode::<C>(token, &key.key, &signature_only(key.algorithm)) {
             Ok(token) => return Ok((token.claims, key)),
             Err(error) => match error.kind() {
                 // The claims are only parsed after the signature was verified, so no other key needs to be tried.
-                ErrorKind::Json(error) => return Err(RefusedToken::Claims(json_error(error))),
+                ErrorKind::Json(error) => return Err(TokenError::UnreadableClaims(json_error(error))),
                 ErrorKind::InvalidSignature => outcome = TokenError::Signature,
                 _ => outcome = TokenError::Malformed,
             },
         }
     }
-    Err(outcome.into())
+    Err(outcome)
 }
 
 /// The library only verifies the signature. [`Claims::accept`] checks the claims.

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use super::escape;
 use super::remote::HeldBack;
 use super::start_advice::StartAdvice;
-use crate::auth::{RefusedToken, TokenError};
+use crate::auth::TokenError;
 use crate::client::{ClientError, TlsFault};
 
 /// An error with its causes, and advice on what to do.
@@ -41,7 +41,7 @@ fn sanitized(text: &str) -> String {
 /// Advice for a bad token signature or a client error. The advice is added here, because the modules that create these
 /// errors don't know the CLI's commands and options.
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
-    if let Some(RefusedToken::Token(TokenError::Signature)) = error.downcast_ref() {
+    if let Some(TokenError::Signature) = error.downcast_ref() {
         return Some(
             "If it was signed with a secret, the signer must use the same bytes as the node: the content of the file without \
              surrounding whitespace. Base64 and hex are not decoded.",

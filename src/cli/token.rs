@@ -15,8 +15,7 @@ use super::exit::UsageError;
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit, report};
 use crate::auth::{
-    ClaimError, Credential, Omission, Principal, RefusedToken, SigningKey, TOKEN_BYTES_MAX, TokenError, TokenPolicy,
-    UnsignedToken,
+    ClaimError, Credential, Omission, SigningKey, TOKEN_BYTES_MAX, TokenError, TokenRules, UnsignedToken,
 };
 use crate::config::{self, Config, TOKEN_SECRET};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
@@ -130,7 +129,7 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
 
     let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
     let max_lifetime = node_setting(environment, "REPL_TOKEN_LIFE_MAX").and_then(|value| config::duration(&value).ok());
-    let max_lifetime = max_lifetime.unwrap_or(TokenPolicy::default().life_max);
+    let max_lifetime = max_lifetime.unwrap_or(TokenRules::default().life_max);
     let is_default = matches.value_source("expires-in") == Some(ValueSource::DefaultValue);
     let ttl = if is_default { ttl.min(max_lifetime) } else { ttl };
     if ttl > max_lifetime {
@@ -224,7 +223,7 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
 
     let with_cause = |refused| match (refused, issuer_error) {
-        (RefusedToken::Token(error @ (TokenError::UnknownKey | TokenError::Signature)), Some(cause)) => {
+        (error @ (TokenError::UnknownKey | TokenError::Signature), Some(cause)) => {
             anyhow!("{error}, and the issuer's keys can't be fetched from {cause}")
         }
         (refused, _) => refused.into(),
@@ -240,7 +239,7 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
 }
 
 fn document(credential: &Credential, omissions: &[Omission]) -> Value {
-    let Principal { bearer: identity, expires_at, rights, data } = &*credential.principal;
+    let Credential { bearer: identity, expires_at, rights, data, .. } = credential;
     // `ticket` is only set for a stream ticket.
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
@@ -271,7 +270,7 @@ fn document(credential: &Credential, omissions: &[Omission]) -> Value {
 }
 
 fn describe(credential: &Credential, omissions: &[Omission]) -> String {
-    let Principal { bearer: identity, expires_at, rights, data } = &*credential.principal;
+    let Credential { bearer: identity, expires_at, rights, data, .. } = credential;
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
 
     let mut text = "accepted\n".to_owned();

@@ -46,7 +46,7 @@ use self::polls::PollResults;
 use self::refresh::Refresh;
 use self::response::StatusError;
 pub(crate) use self::site::Arrival;
-use crate::auth::{Cache, Credential, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
+use crate::auth::{Cache, Credential, Fingerprint, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
 use crate::domain::{OriginPattern, Timestamp};
 use crate::proxy::{self, RequestError};
 use crate::text::{self, SecretUrl, TextError};
@@ -247,7 +247,7 @@ impl ForwardAuth {
         self: &Arc<Self>,
         session: &Session,
         will_retry: bool,
-        is_revoked: impl Fn(&Principal) -> bool,
+        is_revoked: impl Fn(&Credential) -> bool,
     ) -> Identity {
         let key = session.key;
         let (lookup, own_attempt) = {
@@ -257,7 +257,7 @@ impl ForwardAuth {
             let latest = self.cache.get(key);
             let cached = latest.as_deref().and_then(Cached::valid_user);
             if let Some(user) = cached
-                && !is_revoked(&user.principal)
+                && !is_revoked(&user)
             {
                 return Identity::without_call(Ok(Some(user)));
             }
@@ -408,7 +408,7 @@ impl ForwardAuth {
         let fresh_until = response::max_age(response.headers()).map_or(Timestamp::MAX, |age| asked_at.plus(age));
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
         let user = self.verifier.accept_session(text::strip_bom(&body)?, asked_at, Timestamp::now())?;
-        let expires_at = user.as_ref().and_then(|user| user.principal.expires_at).unwrap_or(asked_at);
+        let expires_at = user.as_ref().and_then(|user| user.expires_at).unwrap_or(asked_at);
         Ok(Arc::new(Cached { user: user.map(Arc::new), until: fresh_until.min(expires_at), began }))
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Cached, Session};
-use crate::auth::{Cache, Credential, Fingerprint, Principal};
+use crate::auth::{Cache, Credential, Fingerprint};
 use crate::domain::Timestamp;
 
 /// How long a result is reused, and so how late a page that polls notices a sign-in or a sign-out.
@@ -39,15 +39,15 @@ impl PollResults {
         &self,
         key: Fingerprint,
         latest: Option<&Cached>,
-        is_revoked: impl Fn(&Principal) -> bool,
+        is_revoked: impl Fn(&Credential) -> bool,
     ) -> Option<Arc<PollResult>> {
         let result = self.0.get(key)?;
         if result.asked.elapsed() >= REUSE_MAX || latest.is_some_and(|latest| result.is_contradicted_by(latest)) {
             return None;
         }
 
-        let is_expired = |user: &Principal| user.expires_at.is_some_and(|at| at <= Timestamp::now());
-        if result.user.as_ref().is_some_and(|user| is_expired(&user.principal) || is_revoked(&user.principal)) {
+        let is_expired = |user: &Credential| user.expires_at.is_some_and(|at| at <= Timestamp::now());
+        if result.user.as_ref().is_some_and(|user| is_expired(user) || is_revoked(user)) {
             return None;
         }
         Some(result)
@@ -57,8 +57,7 @@ impl PollResults {
 impl PollResult {
     /// Whether `response` shows that somebody has signed in or out since this result was requested.
     fn is_contradicted_by(&self, response: &Cached) -> bool {
-        let [before, now] =
-            [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.principal.bearer.subject));
+        let [before, now] = [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.bearer.subject));
         response.began >= self.asked && before != now
     }
 }
@@ -70,15 +69,16 @@ mod tests {
 
     use super::*;
     use crate::auth::Rights;
+    use crate::domain::TokenIdentity;
 
     #[tokio::test(start_paused = true)]
     async fn a_poll_result_is_reused_for_at_most_ten_seconds_and_not_after_it_expires() {
         let key = Fingerprint::of("a series");
         let session = Session { key, poll_key: Some(key), headers: HeaderMap::new(), arrived: Instant::now() };
         let is_reused = |expires_at: Timestamp| {
-            let user = Principal { expires_at: Some(expires_at), ..Principal::anonymous(Rights::default()) };
+            let user = Credential::new(TokenIdentity::default(), expires_at, Rights::default(), None);
             let results = PollResults::default();
-            results.insert(&session, Some(Arc::new(Arc::new(user).into())));
+            results.insert(&session, Some(Arc::new(user)));
             results.get(key, None, |_| false).is_some()
         };
 

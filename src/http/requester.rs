@@ -11,7 +11,7 @@ use super::limits::{Limit, RateLimitKey, Remote};
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, session, webkit};
-use crate::auth::{Grants, Principal, Rights};
+use crate::auth::{Credential, Grants, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::CpuAccount;
@@ -67,8 +67,8 @@ impl Requester {
     /// Creates the requester for a client of the Mercure hub. It has no access to ordinary topics, and is limited by IP
     /// address unless it is a service.
     pub(super) fn for_mercure_client(parts: &Parts, grants: Option<&Grants>) -> Self {
-        let nobody = Arc::new(Principal::anonymous(Rights::default()));
-        Self::new(Caller::Anonymous(Arc::new(nobody.into())), grants.is_some_and(|grants| grants.is_service), parts)
+        let nobody = Arc::new(Credential::anonymous(Rights::default()));
+        Self::new(Caller::Anonymous(nobody), grants.is_some_and(|grants| grants.is_service), parts)
     }
 
     /// The key for per-client limits, or `None` if they don't apply.
@@ -100,13 +100,13 @@ impl Requester {
     }
 
     fn subscribe_permissions(&self) -> Option<Allowed> {
-        let Principal { bearer, rights, .. } = &*self.caller.credential()?.principal;
+        let Credential { bearer, rights, .. } = self.caller.credential()?;
         (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Allowed::new(&rights.subscribe))
     }
 
     fn subject(&self) -> Option<&String> {
         let Caller::Authenticated(credential) = &self.caller else { return None };
-        let TokenIdentity { subject, token: token_id, .. } = &credential.principal.bearer;
+        let TokenIdentity { subject, token: token_id, .. } = &credential.bearer;
         subject.as_ref().or(token_id.as_ref())
     }
 }

@@ -32,7 +32,7 @@ use super::request_kind::RequestKind;
 use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
-use crate::auth::{Credential, Principal};
+use crate::auth::Credential;
 use crate::forward_auth::{Arrival, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable};
 use crate::node::stream::{DeferredSessionCheck, PollToken};
 
@@ -145,7 +145,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         client: remote.map(|remote| remote.address.ip().to_canonical()),
         is_from_trusted_proxy: remote.is_some_and(|remote| remote.is_proxied),
     };
-    let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
+    let is_revoked = |user: &Credential| app.node.is_revoked(&user.bearer);
 
     let kind = RequestKind::of(parts);
     let overload = kind.is_stream().then(|| app.node.overload());
@@ -252,14 +252,14 @@ fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::{KeySet, Rights, TokenPolicy, TokenVerifier};
+    use crate::auth::{KeySet, Rights, TokenRules, TokenVerifier};
 
     /// A skipped check delays presence leaves until its stream closes, which nothing asks a raw stream to do.
     #[tokio::test]
     async fn a_guest_whose_session_check_was_skipped_gets_a_deferred_one_unless_their_stream_is_raw() {
-        let verifier = TokenVerifier::new(KeySet::default(), TokenPolicy::default(), Rights::default());
+        let verifier = TokenVerifier::new(KeySet::default(), TokenRules::default(), Rights::default());
         let problem = Arc::new(Problem::of(ErrorCode::NotReady, "The session can't be checked."));
-        let guest = Caller::UnusableCookies(verifier.anonymous_credential(), problem);
+        let guest = Caller::UnusableCookies(verifier.anonymous(), problem);
         let (mut parts, body) = Request::new(Body::empty()).into_parts();
         parts.extensions.insert(Arc::new(SessionContext {
             body: ReplayableBody::new(body),

@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
 use super::{App, ErrorCode, Problem};
-use crate::auth::{Credential, Principal, Rights, TokenError, TokenVerifier};
+use crate::auth::{Credential, Rights, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::{TicketId, Timestamp, TokenIdentity, TokenKey};
 use crate::state::Ticket;
@@ -55,11 +55,7 @@ pub(super) async fn look_up_credential(
     })?;
 
     let Ticket { bearer: identity, subscribe, presence, data } = ticket;
-    let principal = Arc::new(Principal {
-        bearer: TokenIdentity { ticket: Some(id), ..identity },
-        expires_at: Some(expires_at),
-        rights: Rights { subscribe, presence, ..Rights::default() },
-        data,
-    });
-    Ok(Arc::new(Credential::from(principal).signed_with(key)))
+    let identity = TokenIdentity { ticket: Some(id), ..identity };
+    let rights = Rights { subscribe, presence, ..Rights::default() };
+    Ok(Arc::new(Credential::new(identity, expires_at, rights, data).signed_with(key)))
 }

@@ -73,7 +73,7 @@ impl HealthChecks {
                 .chain(webhook::findings(&node))
                 .chain(outbox::findings(&self.outbox, id));
 
-            let templates = self.verifier.as_ref().map(|verifier| verifier.user_templates());
+            let templates = self.verifier.as_ref().map(|verifier| &verifier.rules().user_templates);
             let rejected_claims = self.verifier.iter().flat_map(|verifier| &verifier.rules().rejected_claims);
             let access = AccessSettings {
                 requires_credentials: self.verifier.is_some(),

@@ -135,17 +135,18 @@ pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, 
         life_max: config.token_life_max,
         // Whether users get rights to the per-user topics `inbox:USER`.
         inboxes: config.inboxes,
+        subject_claim: config.token_subject_claim.clone(),
+        user_templates: UserTemplates {
+            subscribe: config.user_subscribe.clone(),
+            publish: config.user_publish.clone(),
+        },
     };
     let anonymous = Rights {
         subscribe: config.anonymous_subscribe.clone(),
         publish: config.anonymous_publish.clone(),
         ..Rights::default()
     };
-    let templates = UserTemplates { subscribe: config.user_subscribe.clone(), publish: config.user_publish.clone() };
-    let verifier = keys
-        .verifier(token_rules, anonymous)?
-        .with_subject_claim(config.token_subject_claim.clone())
-        .with_user_templates(templates);
+    let verifier = keys.verifier(token_rules, anonymous)?;
     Ok(Some((Arc::new(verifier), keys)))
 }
 
@@ -177,7 +178,7 @@ impl Keys {
     }
 
     pub(super) fn verifier(&self, rules: TokenRules, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
-        Ok(TokenVerifier::with_rules(self.all()?, rules, anonymous))
+        Ok(TokenVerifier::new(self.all()?, rules, anonymous))
     }
 
     fn all(&self) -> Result<KeySet, KeyError> {

@@ -76,11 +76,15 @@ impl Pair {
 }
 
 fn verifier(keys: KeySet) -> TokenVerifier {
-    TokenVerifier::new(keys, TokenPolicy::default(), Rights::default())
+    TokenVerifier::new(keys, TokenRules::default(), Rights::default())
+}
+
+fn verifier_with(rules: TokenRules) -> TokenVerifier {
+    TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), rules, Rights::default())
 }
 
 fn hmac_verifier() -> TokenVerifier {
-    verifier(KeySet::secret(SECRET).expect("a secret"))
+    verifier_with(TokenRules::default())
 }
 
 fn new_token() -> UnsignedToken {
@@ -157,19 +161,21 @@ fn tokens_of_all_algorithms_are_accepted() {
     let tokens = [ed.sign(&new_token()), ec.sign(&new_token()), rsa.sign(&new_token()), secret];
 
     for token in &tokens {
-        let principal = all.verify(token, now()).expect("a token");
-        let TokenIdentity { subject, token: token_id, .. } = &principal.bearer;
+        let credential = all.verify(token, now()).expect("a token");
+        let TokenIdentity { subject, token: token_id, .. } = &credential.bearer;
         assert_eq!((subject.as_deref(), token_id.as_deref()), (Some("ada"), Some("t-1")));
-        assert_eq!(principal.expires_at, Some(now().plus(Duration::from_secs(60))));
+        assert_eq!(credential.expires_at, Some(now().plus(Duration::from_secs(60))));
         let topic = TopicName::parse("chat:ada").expect("a name");
-        assert!(principal.rights.allow(Action::Publish, &topic) && !principal.rights.allow(Action::Subscribe, &topic));
+        assert!(
+            credential.rights.allow(Action::Publish, &topic) && !credential.rights.allow(Action::Subscribe, &topic)
+        );
     }
 
     // Each token is refused by a verifier that only has a key for another algorithm.
     for (token, keys) in tokens.iter().zip([ec.keys(), rsa.keys(), ed.keys(), ed.keys()]) {
-        assert_eq!(verifier(keys).verify(token, now()), Err(TokenError::UnknownKey));
+        assert_eq!(verifier(keys).verify(token, now()).err(), Some(TokenError::UnknownKey));
     }
-    assert_eq!(verifier(Pair::ed().keys()).verify(&tokens[0], now()), Err(TokenError::Signature));
+    assert_eq!(verifier(Pair::ed().keys()).verify(&tokens[0], now()).err(), Some(TokenError::Signature));
 }
 
 #[test]
@@ -180,7 +186,7 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
     for secret in [rsa.public.as_bytes(), rsa.public.trim().as_bytes()] {
         let key = EncodingKey::from_secret(secret);
         let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("signed");
-        assert_eq!(verifier(rsa.keys()).verify(&forged, now()), Err(TokenError::UnknownKey));
+        assert_eq!(verifier(rsa.keys()).verify(&forged, now()).err(), Some(TokenError::UnknownKey));
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
     }
 
@@ -189,19 +195,19 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0"] {
         for signature in ["", "AAAA"] {
             let unsigned = format!("{header}.{payload}.{signature}");
-            assert_eq!(hmac_verifier().verify(&unsigned, now()), Err(TokenError::Algorithm));
+            assert_eq!(hmac_verifier().verify(&unsigned, now()).err(), Some(TokenError::Algorithm));
         }
     }
     let longer = sign_with(&Header::new(Algorithm::HS512), &claims);
-    assert_eq!(hmac_verifier().verify(&longer, now()), Err(TokenError::Algorithm));
+    assert_eq!(hmac_verifier().verify(&longer, now()).err(), Some(TokenError::Algorithm));
 
     // A token can't supply its own key: the key URL (`jku`) in its header is ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
     header.jku = Some("https://evil.example/jwks.json".to_owned());
     let other = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine")).expect("signed");
-    assert_eq!(hmac_verifier().verify(&other, now()), Err(TokenError::Signature));
+    assert_eq!(hmac_verifier().verify(&other, now()).err(), Some(TokenError::Signature));
     header.crit = Some(vec!["b64".to_owned()]);
-    assert_eq!(hmac_verifier().verify(&sign_with(&header, &claims), now()), Err(TokenError::Critical));
+    assert_eq!(hmac_verifier().verify(&sign_with(&header, &claims), now()).err(), Some(TokenError::Critical));
 }
 
 #[test]
@@ -214,8 +220,8 @@ fn token_lifetime_is_limited() {
     assert_eq!(exp(NOW_SECONDS + 86_411), Err(ClaimError::TooLong { max }.into()));
     assert_eq!(exp(1 << 50), Err(ClaimError::TooLong { max }.into()));
     assert_eq!(verify(&json!({})), Err(ClaimError::NoExpiry.into()));
-    assert_eq!(verify(&json!({ "exp": -1 })), Err(TokenError::Malformed));
-    assert_eq!(verify(&json!({ "exp": "tomorrow" })), Err(TokenError::Malformed));
+    assert!(matches!(verify(&json!({ "exp": -1 })), Err(TokenError::UnreadableClaims(_))));
+    assert!(matches!(verify(&json!({ "exp": "tomorrow" })), Err(TokenError::UnreadableClaims(_))));
     assert_eq!(verify(&json!({ "exp": NOW_SECONDS as f64 + 0.5 })), Ok(()));
 
     // Clocks may differ by a few seconds.
@@ -225,11 +231,11 @@ fn token_lifetime_is_limited() {
 
 #[test]
 fn with_inboxes_enabled_a_user_may_publish_to_any_inbox_and_read_only_their_own() {
-    let policy = TokenPolicy { inboxes: true, ..TokenPolicy::default() };
-    let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let rules = TokenRules { inboxes: true, ..TokenRules::default() };
+    let verifier = verifier_with(rules);
     let rights = |claims: Value| {
-        let principal = verifier.verify(&sign(&claims), now()).expect("accepted");
-        let Rights { publish, subscribe, .. } = &principal.rights;
+        let credential = verifier.verify(&sign(&claims), now()).expect("accepted");
+        let Rights { publish, subscribe, .. } = &credential.rights;
         [publish, subscribe].map(|patterns| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>())
     };
 
@@ -244,15 +250,18 @@ fn with_inboxes_enabled_a_user_may_publish_to_any_inbox_and_read_only_their_own(
 
 #[test]
 fn a_wrong_audience_or_issuer_is_refused() {
-    let policy = TokenPolicy {
-        audience: Some("repl".to_owned()),
-        issuer: Some("https://id.example".to_owned()),
-        ..TokenPolicy::default()
+    let rules = TokenRules {
+        audiences: vec!["repl".to_owned()],
+        issuers: vec!["https://id.example".to_owned()],
+        ..TokenRules::default()
     };
-    let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let verifier = verifier_with(rules);
     let check = |aud: Value, iss: Value| {
         let claims = json!({ "exp": NOW_SECONDS + 60, "aud": aud, "iss": iss });
-        verifier.verify(&sign(&claims), now()).map(|_| ())
+        verifier.verify(&sign(&claims), now()).map(drop).map_err(|refused| match refused {
+            TokenError::Mismatch { error, .. } => error.into(),
+            other => other,
+        })
     };
 
     let ours = json!("https://id.example");
@@ -271,8 +280,8 @@ fn a_wrong_audience_or_issuer_is_refused() {
 fn a_token_with_an_invalid_claim_is_refused() {
     let rights = |rights: Value| verify(&json!({ "exp": NOW_SECONDS + 60, "sub": "ada", "repl": rights }));
     assert_eq!(rights(json!({ "publish": ["a"], "subscribe": ["inbox:{sub}"], "manage": [], "admin": true })), Ok(()));
-    assert_eq!(rights(json!({ "publsh": ["a"] })), Err(TokenError::Malformed));
-    assert_eq!(rights(json!({ "publish": "a" })), Err(TokenError::Malformed));
+    assert!(matches!(rights(json!({ "publsh": ["a"] })), Err(TokenError::UnreadableClaims(_))));
+    assert!(matches!(rights(json!({ "publish": "a" })), Err(TokenError::UnreadableClaims(_))));
     assert!(matches!(rights(json!({ "publish": ["a", "b*"] })), Err(TokenError::Claim(ClaimError::Pattern { .. }))));
 
     let name = |claim: &'static str, value: &str| verify(&json!({ "exp": NOW_SECONDS + 60, claim: value }));
@@ -302,7 +311,7 @@ fn changed_and_malformed_tokens_are_refused() {
     for text in ["", ".", "..", "...", "a.b.c", "a", &token[1..], &token[..signature_at - 1], &format!("{token}.")] {
         assert!(verifier.verify(text, now()).is_err(), "{text}");
     }
-    assert_eq!(verifier.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), now()), Err(TokenError::TooLarge));
+    assert_eq!(verifier.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), now()).err(), Some(TokenError::TooLarge));
 }
 
 #[test]
@@ -312,10 +321,10 @@ fn a_cached_token_expires_and_is_dropped_with_its_key() {
     let later = |seconds: u64| Timestamp::from_millis((NOW_SECONDS + seconds) * 1_000);
     verifier.verify(&token, now()).expect("a token");
     verifier.verify(&token, later(59)).expect("cached");
-    assert_eq!(verifier.verify(&token, later(60)), Err(ClaimError::Expired.into()));
+    assert_eq!(verifier.verify(&token, later(60)).err(), Some(ClaimError::Expired.into()));
 
     verifier.set_keys(KeySet::default());
-    assert_eq!(verifier.verify(&token, now()), Err(TokenError::UnknownKey));
+    assert_eq!(verifier.verify(&token, now()).err(), Some(TokenError::UnknownKey));
     verifier.set_keys(KeySet::secret(SECRET).expect("a secret"));
     verifier.verify(&token, now()).expect("a token again");
 }
@@ -468,12 +477,10 @@ fn tokens_whose_audience_goes_unchecked_are_counted() {
 
 #[test]
 fn a_token_with_sub_is_not_a_backend_even_if_it_lacks_the_configured_subject_claim() {
-    let verifier =
-        TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), TokenPolicy::default(), Rights::default());
-    let verifier = verifier.with_subject_claim("oid".to_owned());
+    let verifier = verifier_with(TokenRules { subject_claim: "oid".to_owned(), ..TokenRules::default() });
     let is_backend = |mut claims: Value| {
         claims["exp"] = json!(NOW_SECONDS + 60);
-        verifier.credential(&sign(&claims), now()).expect("accepted").is_operator_or_backend()
+        verifier.verify(&sign(&claims), now()).expect("accepted").is_operator_or_backend()
     };
     assert_eq!([json!({}), json!({ "sub": "ada" }), json!({ "oid": "ada" })].map(is_backend), [true, false, false]);
 }
@@ -481,12 +488,12 @@ fn a_token_with_sub_is_not_a_backend_even_if_it_lacks_the_configured_subject_cla
 /// The claims follow the examples in each issuer's documentation.
 #[test]
 fn tokens_with_keycloak_entra_and_cognito_style_claims_are_accepted() {
-    let policy = TokenPolicy { audience: Some("app".to_owned()), ..TokenPolicy::default() };
+    let rules = TokenRules { audiences: vec!["app".to_owned()], ..TokenRules::default() };
     let check = |subject_claim: &str, mut claims: Value| {
         claims["exp"] = json!(NOW_SECONDS + 60);
-        let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy.clone(), Rights::default());
-        match verifier.with_subject_claim(subject_claim.to_owned()).credential(&sign(&claims), now()) {
-            Ok(credential) => credential.principal.rights.subscribe.iter().map(Pattern::as_str).collect(),
+        let verifier = verifier_with(TokenRules { subject_claim: subject_claim.to_owned(), ..rules.clone() });
+        match verifier.verify(&sign(&claims), now()) {
+            Ok(credential) => credential.rights.subscribe.iter().map(Pattern::as_str).collect(),
             Err(error) => error.to_string(),
         }
     };
@@ -512,23 +519,22 @@ fn tokens_with_keycloak_entra_and_cognito_style_claims_are_accepted() {
     assert!(check("sub", json!({ "aud": "app", "repl": r#"{"publsh":["a"]}"# })).contains("unknown field `publsh`"));
 }
 
-fn verifier_with_templates(policy: TokenPolicy) -> TokenVerifier {
+fn verifier_with_templates(rules: TokenRules) -> TokenVerifier {
     let parse = |text| PatternTemplate::parse(text).expect(text);
     let templates = UserTemplates { subscribe: vec![parse("user:{sub}")], publish: vec![parse("lobby")] };
-    TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default())
-        .with_user_templates(templates)
+    verifier_with(TokenRules { user_templates: templates, ..rules })
 }
 
 #[test]
 fn templates_apply_only_to_a_user_of_this_application_whose_token_has_no_repl_claim() {
     let patterns = |verifier: &TokenVerifier, mut claims: Value| {
         claims["exp"] = json!(NOW_SECONDS + 60);
-        let principal = verifier.verify(&sign(&claims), now()).expect("accepted");
-        let Rights { subscribe, publish, .. } = &principal.rights;
+        let credential = verifier.verify(&sign(&claims), now()).expect("accepted");
+        let Rights { subscribe, publish, .. } = &credential.rights;
         subscribe.iter().chain(publish).map(Pattern::as_str).collect::<Vec<_>>().join(" ")
     };
 
-    let verifier = verifier_with_templates(TokenPolicy::default());
+    let verifier = verifier_with_templates(TokenRules::default());
     assert_eq!(patterns(&verifier, json!({ "sub": 7 })), "user:7 lobby");
     assert_eq!(patterns(&verifier, json!({ "sub": "*" })), "lobby");
     assert_eq!(patterns(&verifier, json!({ "sub": "ada", "repl": { "subscribe": ["news"] } })), "news");
@@ -541,8 +547,8 @@ fn templates_apply_only_to_a_user_of_this_application_whose_token_has_no_repl_cl
         assert_eq!(patterns(&verifier, claims), "");
     }
 
-    let policy = TokenPolicy { audience: Some("app".to_owned()), ..TokenPolicy::default() };
-    let verifier = verifier_with_templates(policy).with_subject_claim("oid".to_owned());
+    let rules = TokenRules { audiences: vec!["app".to_owned()], ..TokenRules::default() };
+    let verifier = verifier_with_templates(TokenRules { subject_claim: "oid".to_owned(), ..rules });
     assert_eq!(patterns(&verifier, json!({ "sub": "a", "oid": "b", "aud": "app" })), "user:b lobby");
     assert_eq!(patterns(&verifier, json!({ "sub": "a", "aud": "app" })), "");
 }
@@ -550,19 +556,19 @@ fn templates_apply_only_to_a_user_of_this_application_whose_token_has_no_repl_cl
 #[test]
 fn templates_do_not_apply_to_sessions() {
     let claims = json!({ "sub": "ada", "exp": NOW_SECONDS + 60 }).to_string();
-    let session = verifier_with_templates(TokenPolicy::default()).accept_session(claims.as_bytes(), now(), now());
-    assert!(session.expect("accepted").expect("a user").principal.rights.is_empty());
+    let session = verifier_with_templates(TokenRules::default()).accept_session(claims.as_bytes(), now(), now());
+    assert!(session.expect("accepted").expect("a user").rights.is_empty());
 }
 
 #[test]
 fn a_token_with_rights_from_templates_is_cached_and_is_not_a_backend() {
-    let verifier = verifier_with_templates(TokenPolicy { inboxes: true, ..TokenPolicy::default() });
+    let verifier = verifier_with_templates(TokenRules { inboxes: true, ..TokenRules::default() });
     let token = sign(&json!({ "sub": "ada", "exp": NOW_SECONDS + 60 }));
-    let user = verifier.credential(&token, now()).expect("accepted");
+    let user = verifier.verify(&token, now()).expect("accepted");
     assert!(!user.is_publisher() && !user.acts_for_all_users());
     assert_eq!(user.visible().map(Pattern::as_str).collect::<Vec<_>>(), ["lobby", "inbox:ada", "user:ada"]);
 
-    let allocations = allocation_counter::measure(|| assert!(verifier.credential(&token, now()).is_ok()));
+    let allocations = allocation_counter::measure(|| assert!(verifier.verify(&token, now()).is_ok()));
     assert_eq!(allocations.count_total, 0);
 }
 

@@ -9,8 +9,7 @@ use crate::domain::ClaimRule;
 
 pub(super) fn verifier_with_rules(rules: TokenRules) -> TokenVerifier {
     let subscribe = vec![PatternTemplate::parse("org:{a}").expect("a template")];
-    TokenVerifier::with_rules(KeySet::secret(SECRET).expect("a secret"), rules, Rights::default())
-        .with_user_templates(UserTemplates { subscribe, publish: Vec::new() })
+    verifier_with(TokenRules { user_templates: UserTemplates { subscribe, publish: Vec::new() }, ..rules })
 }
 
 pub(super) fn rejecting(rules: &[&str]) -> TokenRules {
@@ -21,7 +20,7 @@ pub(super) fn rejecting(rules: &[&str]) -> TokenRules {
 /// The reason for which a token with these claims and a valid `exp` is refused.
 fn refusal_reason(verifier: &TokenVerifier, mut claims: Value) -> Option<&'static str> {
     claims["exp"] = json!(NOW_SECONDS + 60);
-    verifier.credential(&sign(&claims), now()).err().map(|refused| refused.reason())
+    verifier.verify(&sign(&claims), now()).err().map(|refused| refused.reason())
 }
 
 #[test]
@@ -47,7 +46,7 @@ fn any_of_several_audiences_and_issuers_is_accepted() {
 #[test]
 fn a_rejected_claim_is_named_as_in_templates_and_applies_whatever_else_the_token_has() {
     let rules = rejecting(&["sts=pending", "o.kind=guest", "https://app.example/bot", "sub=7"]);
-    let verifier = verifier_with_rules(rules).with_subject_claim("oid".to_owned());
+    let verifier = verifier_with_rules(TokenRules { subject_claim: "oid".to_owned(), ..rules });
     let too_deep = (0..200).fold(json!(0), |inner, _| json!([inner]));
     for claims in [
         json!({ "sts": "pending" }),
@@ -72,10 +71,10 @@ fn a_rejected_claim_is_named_as_in_templates_and_applies_whatever_else_the_token
 fn a_cached_token_is_not_checked_for_rejected_claims_again() {
     let verifier = verifier_with_rules(rejecting(&["sts=pending", "client_id", "sub=bob"]));
     let token = sign(&json!({ "sub": "ada", "exp": NOW_SECONDS + 60 }));
-    assert!(verifier.credential(&token, now()).is_ok());
+    assert!(verifier.verify(&token, now()).is_ok());
 
     // Checking `sub` would allocate its value.
-    let allocations = allocation_counter::measure(|| assert!(verifier.credential(&token, now()).is_ok()));
+    let allocations = allocation_counter::measure(|| assert!(verifier.verify(&token, now()).is_ok()));
     assert_eq!(allocations.count_total, 0);
 }
 
@@ -90,11 +89,11 @@ fn rejected_claims_do_not_apply_to_sessions() {
 fn tokens_with_many_patterns_count_towards_the_size_of_the_cache() {
     let groups: Vec<_> = (0..1_000).collect();
     let template = PatternTemplate::parse(&format!("{}:{{a}}", "x".repeat(250))).expect("a template");
-    let verifier =
-        hmac_verifier().with_user_templates(UserTemplates { subscribe: vec![template], publish: Vec::new() });
+    let user_templates = UserTemplates { subscribe: vec![template], publish: Vec::new() };
+    let verifier = verifier_with(TokenRules { user_templates, ..TokenRules::default() });
     let credential_of = |user: usize| {
         let token = sign(&json!({ "sub": user, "exp": NOW_SECONDS + 60, "a": groups }));
-        Arc::downgrade(&verifier.credential(&token, now()).expect("accepted"))
+        Arc::downgrade(&verifier.verify(&token, now()).expect("accepted"))
     };
 
     // Each takes 300 kB, and only the cache keeps it alive.
@@ -140,10 +139,10 @@ proptest! {
         for (claims, is_forged) in tokens.iter().chain(&tokens) {
             let secret = if *is_forged { b"another secret".as_slice() } else { SECRET };
             let token = jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(secret)).expect("signed");
-            match (without.credential(&token, now()), with.credential(&token, now())) {
+            match (without.verify(&token, now()), with.verify(&token, now())) {
                 (Ok(before), Ok(after)) => prop_assert!(before.has_same_permissions(&after)),
                 (Err(before), Ok(_)) => prop_assert!(false, "admitted, although {before}"),
-                (_, Err(after @ RefusedToken::Rejected(_))) => prop_assert!(!after.may_be_for_another_service()),
+                (_, Err(after @ TokenError::Rejected(_))) => prop_assert!(!after.may_be_for_another_service()),
                 (before, Err(after)) => prop_assert_eq!(before.err(), Some(after)),
             }
         }

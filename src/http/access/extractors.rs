@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
 use super::Caller;
-use crate::auth::{Action, Principal};
+use crate::auth::{Action, Credential};
 use crate::domain::{Timestamp, TokenIdentity, TopicName, UserId};
 use crate::http::{App, ErrorCode, Problem, path};
 
@@ -84,7 +84,7 @@ impl FromRequestParts<Arc<App>> for AuthenticatedIdentity {
                 Err(caller.denial_problem("This isn't allowed"))
             }
             Caller::Authenticated(credential) => {
-                let Principal { bearer, expires_at, .. } = &*credential.principal;
+                let Credential { bearer, expires_at, .. } = &*credential;
                 Ok(Self { identity: bearer.clone(), expires_at: expires_at.unwrap_or(Timestamp::MAX) })
             }
         }
@@ -100,7 +100,7 @@ impl FromRequestParts<Arc<App>> for TopicManager {
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, app).await?;
-        caller.require(|principal| !principal.rights.manage.is_empty(), "Managing topics isn't allowed")?;
+        caller.require(|credential| !credential.rights.manage.is_empty(), "Managing topics isn't allowed")?;
         Ok(Self)
     }
 }
@@ -117,7 +117,7 @@ impl FromRequestParts<Arc<App>> for AnyPermission {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, app).await?;
         caller.check_cookies_usable()?;
-        caller.require(|principal| !principal.rights.is_empty(), "Seeing this isn't allowed")?;
+        caller.require(|credential| !credential.rights.is_empty(), "Seeing this isn't allowed")?;
         Ok(Self { is_admin: caller.is_admin() })
     }
 }
@@ -131,7 +131,7 @@ impl FromRequestParts<Arc<App>> for Admin {
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, app).await?;
-        caller.require(|principal| principal.rights.admin, "This is for operators, and isn't allowed")?;
+        caller.require(|credential| credential.rights.admin, "This is for operators, and isn't allowed")?;
         Ok(Self)
     }
 }

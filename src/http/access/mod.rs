@@ -36,7 +36,7 @@ use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, credentials, origin, query, session, ticket};
-use crate::auth::{Action, Credential, Principal, Refused, TokenVerifier};
+use crate::auth::{Action, Credential, Refused, TokenVerifier};
 use crate::diagnosis::{Name, RefusalReason};
 use crate::domain::{MemberData, Pattern, Selection, TokenKey, TopicName, UserId};
 use crate::node::{PresenceTargets, PresenceUser, StreamAuth};
@@ -100,7 +100,7 @@ impl Caller {
         match Self::identify_by_cookies(app, verifier, parts, rejections).await {
             Err(problem) if !has_token => {
                 let problem = Arc::new(to_reconnect_response_if_stream(problem, parts));
-                Ok(Self::UnusableCookies(verifier.anonymous_credential(), problem))
+                Ok(Self::UnusableCookies(verifier.anonymous(), problem))
             }
             caller => caller,
         }
@@ -135,10 +135,10 @@ impl Caller {
             }
         }
 
-        let Some(newest) = valid.iter().max_by_key(|credential| credential.principal.expires_at) else {
+        let Some(newest) = valid.iter().max_by_key(|credential| credential.expires_at) else {
             let may_use_session = !rejections.iter().any(|rejection| rejection.rules_out_session(verifier));
             if may_use_session && let Some(user) = session::user(app, parts).await? {
-                check_revocation(app, parts, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
+                check_revocation(app, parts, &user.bearer).map_err(|revoked| revoked.reject(app))?;
                 return Ok(Self::Authenticated(user));
             }
             // If a token failed only because its key is still being fetched, report that error, since a retry may
@@ -146,28 +146,28 @@ impl Caller {
             let priority = |rejection: &TokenRejection| (rejection.is_temporary(), rejection.is_for_rejected_claim());
             return match rejections.into_iter().max_by_key(priority) {
                 Some(error) => Err(error.reject(app)),
-                None => Ok(Self::Anonymous(verifier.anonymous_credential())),
+                None => Ok(Self::Anonymous(verifier.anonymous())),
             };
         };
 
-        let mut users = valid.iter().map(|credential| &credential.principal.bearer.subject).chain(&rejected_users);
-        if users.any(|user| *user != newest.principal.bearer.subject) {
+        let mut users = valid.iter().map(|credential| &credential.bearer.subject).chain(&rejected_users);
+        if users.any(|user| *user != newest.bearer.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::of(ErrorCode::InvalidToken, detail));
         }
-        RefusalAttribution::set(parts, newest.principal.bearer.subject.as_deref(), None);
+        RefusalAttribution::set(parts, newest.bearer.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
     /// Checks that the caller may perform `action` on the topic. Without an action, checks that they may inspect the
     /// topic.
     pub(super) fn check_topic_access(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
-        let allows = |principal: &Principal| match action {
-            Some(action) => principal.rights.allow(action, topic),
+        let allows = |credential: &Credential| match action {
+            Some(action) => credential.rights.allow(action, topic),
             None => self.visible_patterns().any(|pattern| pattern.matches(topic)),
         };
         match self {
-            Self::Authenticated(known) if !allows(&known.principal) && !known.principal.rights.may_see(topic) => {
+            Self::Authenticated(known) if !allows(known) && !known.rights.may_see(topic) => {
                 Err(Problem::topic_not_permitted())
             }
             _ => self.require(allows, "This isn't allowed for this topic"),
@@ -179,19 +179,19 @@ impl Caller {
     pub(super) fn record_topic_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
             let reason = RefusalReason::Forbidden(Name::Topic(topic));
-            RefusalAttribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
+            RefusalAttribution::set(parts, credential.bearer.subject.as_deref(), Some(reason));
         }
     }
 
     /// Checks that the caller may create the topic. The result doesn't reveal whether the topic exists.
     pub(super) fn check_may_create_topic(&self, topic: &TopicName) -> Result<(), Problem> {
-        let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
+        let may_manage = |credential: &Credential| credential.rights.allow(Action::Manage, topic);
         self.require(may_manage, "Creating a topic of this name isn't allowed")
     }
 
     /// Checks that the caller may publish to at least one topic.
     pub(super) fn check_may_publish(&self) -> Result<(), Problem> {
-        self.require(|principal| !principal.rights.publish.is_empty(), "Publishing isn't allowed")
+        self.require(|credential| !credential.rights.publish.is_empty(), "Publishing isn't allowed")
     }
 
     /// Checks that the caller may have the joins and leaves of the `logged_topics` topics published to the topic `log`.
@@ -205,10 +205,10 @@ impl Caller {
 
         // Readers of an inbox (`inbox:USER`) expect each message to name its sender, so only admins may direct joins
         // and leaves there. Only the name is checked, because `--inboxes` may be turned on later.
-        let may_name = |principal: &Principal| principal.rights.admin || !log.is_inbox();
+        let may_name = |credential: &Credential| credential.rights.admin || !log.is_inbox();
         self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
 
-        let may_publish = |principal: &Principal| principal.rights.allow(Action::Publish, log);
+        let may_publish = |credential: &Credential| credential.rights.allow(Action::Publish, log);
         self.require(may_publish, "`presenceLog` needs the permission to publish to that topic, and isn't allowed")?;
         let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
         self.require(
@@ -218,7 +218,7 @@ impl Caller {
 
         // A caller who may read `log` must also be allowed to read the logged topics, since `log` reveals their
         // members.
-        let learns_nothing = |Principal { rights, .. }: &Principal| {
+        let learns_nothing = |Credential { rights, .. }: &Credential| {
             !rights.allow(Action::Subscribe, log)
                 || rights
                     .readable(logged_topics.clone())
@@ -233,14 +233,14 @@ impl Caller {
     /// Checks that the caller has the `manage` permission, which some topics require for publishing their final
     /// message.
     pub(super) fn check_may_end_topic(&self, topic: &TopicName) -> Result<(), Problem> {
-        let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
+        let may_manage = |credential: &Credential| credential.rights.allow(Action::Manage, topic);
         self.require(may_manage, "`end` needs the `manage` permission for this topic, and isn't allowed")
     }
 
     /// Narrows `pattern` to the topics that the caller may list.
     pub(super) fn visible_patterns_within(&self, pattern: &Pattern) -> Result<BTreeSet<Pattern>, Problem> {
         let parts: BTreeSet<_> = self.visible_patterns().filter_map(|right| right.intersection(pattern)).collect();
-        if self.principal().is_none() || parts.contains(pattern) {
+        if self.credential().is_none() || parts.contains(pattern) {
             return Ok(BTreeSet::from([pattern.clone()]));
         }
         self.check_cookies_usable().map(|()| parts)
@@ -257,9 +257,9 @@ impl Caller {
 
     /// Narrows the requested patterns to what the caller may read. Topics requested by name must all be readable.
     pub(super) fn narrow_to_readable(&self, selection: Selection) -> Result<Selection, Problem> {
-        let Some(principal) = self.principal() else { return Ok(selection) };
+        let Some(credential) = self.credential() else { return Ok(selection) };
         let patterns = selection.patterns.clone();
-        let readable = principal.rights.readable(selection);
+        let readable = credential.rights.readable(selection);
         if !readable.as_ref().is_ok_and(|readable| readable.patterns == patterns) {
             self.check_cookies_usable()?;
         }
@@ -282,18 +282,18 @@ impl Caller {
 
     /// Checks that the caller may see a user's presence. Users may always see their own.
     pub(super) fn check_may_see_user(&self, user: &UserId) -> Result<(), Problem> {
-        let is_self = |principal: &Principal| principal.bearer.subject.as_deref() == Some(user.as_str());
-        let may_see = |principal: &Principal| principal.rights.may_see_user(user) || is_self(principal);
+        let is_self = |credential: &Credential| credential.bearer.subject.as_deref() == Some(user.as_str());
+        let may_see = |credential: &Credential| credential.rights.may_see_user(user) || is_self(credential);
         self.require(may_see, "Seeing this user's presence isn't allowed")
     }
 
     pub(super) fn is_admin(&self) -> bool {
-        self.principal().is_none_or(|principal| principal.rights.admin)
+        self.credential().is_none_or(|credential| credential.rights.admin)
     }
 
     /// Checks the `lift` permission, which an [`Admin`] also needs in order to undo a token revocation.
     pub(super) fn check_may_lift_revocation(&self) -> Result<(), Problem> {
-        let may_lift = |_: &Principal| self.credential().is_some_and(|credential| credential.may_lift);
+        let may_lift = |credential: &Credential| credential.may_lift;
         self.require(may_lift, "Lifting a revocation needs the `lift` permission beside `admin`, and isn't allowed")
     }
 
@@ -306,18 +306,17 @@ impl Caller {
             }
             Self::Anonymous(_) | Self::UnusableCookies(..) => Ok(None),
             Self::Authenticated(credential) => {
-                let principal = &credential.principal;
-                let subject = principal.bearer.subject.as_deref().map(UserId::parse).transpose()?;
-                Ok(subject.map(|user| PresenceUser { user, data: principal.data.clone() }))
+                let subject = credential.bearer.subject.as_deref().map(UserId::parse).transpose()?;
+                Ok(subject.map(|user| PresenceUser { user, data: credential.data.clone() }))
             }
         }
     }
 
     /// What a ticket inherits from the caller: their presence data, and the users whose presence they may see.
     pub(super) fn presence_rights(&self) -> (Option<MemberData>, Vec<Pattern>) {
-        match self.principal() {
+        match self.credential() {
             None => (None, vec![Pattern::all()]),
-            Some(principal) => (principal.data.clone(), principal.rights.presence.clone()),
+            Some(credential) => (credential.data.clone(), credential.rights.presence.clone()),
         }
     }
 
@@ -326,8 +325,8 @@ impl Caller {
         match self {
             Self::Unrestricted | Self::Anonymous(_) | Self::UnusableCookies(..) => None,
             Self::Authenticated(credential) => {
-                let identity = credential.principal.bearer.clone();
-                credential.principal.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
+                let identity = credential.bearer.clone();
+                credential.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
             }
         }
     }
@@ -347,12 +346,8 @@ impl Caller {
         self.credential()?.key.clone()
     }
 
-    fn principal(&self) -> Option<&Principal> {
-        self.credential().map(|credential| &*credential.principal)
-    }
-
-    fn require(&self, is_allowed: impl Fn(&Principal) -> bool, denial_text: &str) -> Result<(), Problem> {
-        if self.principal().is_none_or(is_allowed) { Ok(()) } else { Err(self.denial_problem(denial_text)) }
+    fn require(&self, is_allowed: impl Fn(&Credential) -> bool, denial_text: &str) -> Result<(), Problem> {
+        if self.credential().is_none_or(is_allowed) { Ok(()) } else { Err(self.denial_problem(denial_text)) }
     }
 
     fn denial_problem(&self, denial_text: &str) -> Problem {

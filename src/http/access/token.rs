@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 
 use super::Caller;
-use crate::auth::{ClaimError, Credential, Principal, RefusedToken, TokenError, TokenVerifier};
+use crate::auth::{ClaimError, Credential, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::{Timestamp, TokenIdentity};
 use crate::http::refusal::RefusalAttribution;
@@ -18,24 +18,22 @@ pub(super) fn verify_token(
     parts: &Parts,
     token: &str,
 ) -> Result<Arc<Credential>, TokenRejection> {
-    let credential = verifier.credential(token, Timestamp::now()).map_err(|refused| {
+    let credential = verifier.verify(token, Timestamp::now()).map_err(|refused| {
         if refused.has_valid_signature() {
-            let reason = (*refused.error() == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
+            let reason = (refused == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
             RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
         }
         TokenRejection::Token(refused)
     })?;
-    check_revocation(app, parts, &credential.principal.bearer).map(|()| credential)
+    check_revocation(app, parts, &credential.bearer).map(|()| credential)
 }
 
 /// Fails if the credential that a request began with has since expired or been revoked.
 pub(in crate::http) fn recheck_credential(app: &App, parts: &Parts) -> Result<(), Problem> {
     let Some(Caller::Authenticated(credential)) = parts.extensions.get() else { return Ok(()) };
-    let Principal { bearer, expires_at, .. } = &*credential.principal;
+    let Credential { bearer, expires_at, .. } = &**credential;
     let checked = match expires_at {
-        Some(at) if *at <= Timestamp::now() => {
-            Err(TokenRejection::Token(RefusedToken::Token(TokenError::Claim(ClaimError::Expired))))
-        }
+        Some(at) if *at <= Timestamp::now() => Err(TokenRejection::Token(TokenError::Claim(ClaimError::Expired))),
         Some(_) | None => check_revocation(app, parts, bearer),
     };
     checked.map_err(|rejection| rejection.reject(app))
@@ -63,7 +61,7 @@ pub(in crate::http) fn check_revocation(
 /// Why a token is not accepted.
 #[derive(Debug)]
 pub(in crate::http) enum TokenRejection {
-    Token(RefusedToken),
+    Token(TokenError),
     Revoked,
     /// The token's subject was revoked, and the token doesn't say when it was issued.
     RevokedWithoutIat,
@@ -76,7 +74,7 @@ impl TokenRejection {
 
     /// Whether the token matches `--token-reject-claim`.
     pub(super) fn is_for_rejected_claim(&self) -> bool {
-        matches!(self, Self::Token(RefusedToken::Rejected(_)))
+        matches!(self, Self::Token(TokenError::Rejected(_)))
     }
 
     /// Whether the auth URL must not be asked. It would get the token too, and might accept one that
@@ -88,7 +86,7 @@ impl TokenRejection {
     /// Whether the rejection is temporary, so that a retry with the same token may succeed.
     pub(super) fn is_temporary(&self) -> bool {
         // The token's verification key is still being fetched from the issuer.
-        matches!(self, Self::Token(RefusedToken::Token(TokenError::NewKey)))
+        matches!(self, Self::Token(TokenError::NewKey))
     }
 
     pub(in crate::http) fn reject(self, app: &App) -> Problem {

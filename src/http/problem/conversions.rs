@@ -1,7 +1,7 @@
 //! Turns the errors of other modules into problems.
 
 use super::Problem;
-use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
+use crate::auth::{ClaimError, HubTokenError, TokenError};
 use crate::domain::{
     CursorError, EventTypeError, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError, TopicNameError,
     UserIdError, json_error,
@@ -204,18 +204,6 @@ impl From<HubTokenError> for Problem {
         match error {
             HubTokenError::Token(error) => error.into(),
             _ => Self::of(ErrorCode::InvalidToken, error_as_sentence(&error)),
-        }
-    }
-}
-
-impl From<RefusedToken> for Problem {
-    fn from(refused: RefusedToken) -> Self {
-        match refused {
-            RefusedToken::Token(error) => error.into(),
-            RefusedToken::Claims(_)
-            | RefusedToken::Mismatch { .. }
-            | RefusedToken::TooManyPatterns(_)
-            | RefusedToken::Rejected(_) => Self::of(ErrorCode::InvalidToken, error_as_sentence(&refused)),
         }
     }
 }

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use utoipa::IntoParams;
 
 use crate::api::revocations::{ListedRevocation, NewRevocation, RevocationList};
-use crate::auth::TokenPolicy;
+use crate::auth::TokenRules;
 use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
 use crate::http::access::{Admin, Caller};
 use crate::http::body::Json;
@@ -71,8 +71,7 @@ pub(crate) async fn create(
         _ => return Err(Problem::of(ErrorCode::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
 
-    let max_lifetime =
-        app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
+    let max_lifetime = app.options.auth.as_ref().map_or(TokenRules::default().life_max, |verifier| verifier.life_max());
     let until = Timestamp::now().plus(max_lifetime).plus(CLOCK_SKEW_MAX);
     match revoked {
         RevocationTarget::Subject(subject) => {

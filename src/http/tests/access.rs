@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 
 use super::*;
-use crate::auth::{KeySet, Rights, SigningKey, TokenPolicy, TokenVerifier, UnsignedToken};
+use crate::auth::{KeySet, Rights, SigningKey, TokenRules, TokenVerifier, UnsignedToken};
 use crate::domain::{Pattern, Timestamp};
 use crate::http::Origin;
 
@@ -45,14 +45,14 @@ pub(super) fn signing_key() -> SigningKey {
 }
 
 pub(super) fn options() -> Options {
-    with_policy(TokenPolicy::default())
+    with_token_rules(TokenRules::default())
 }
 
 /// Requires tokens; everyone may read `public:**`.
-pub(super) fn with_policy(policy: TokenPolicy) -> Options {
+pub(super) fn with_token_rules(rules: TokenRules) -> Options {
     let anonymous = Rights { subscribe: patterns(&["public:**"]), ..Rights::default() };
     let keys = KeySet::secret(SECRET).expect("a secret");
-    let verifier = TokenVerifier::new(keys, policy, anonymous);
+    let verifier = TokenVerifier::new(keys, rules, anonymous);
     Options { auth: Some(Arc::new(verifier)), ..Options::default() }
 }
 

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::access::{SECRET, new_token, patterns, sign, token, token_of, with_policy};
+use super::access::{SECRET, new_token, patterns, sign, token, token_of, with_token_rules};
 use super::*;
-use crate::auth::{TokenPolicy, UnsignedToken};
+use crate::auth::{TokenRules, UnsignedToken};
 use crate::http::{RateLimiter, StreamLimit};
 
 pub(super) fn with_inboxes() -> Options {
-    with_policy(TokenPolicy { inboxes: true, ..TokenPolicy::default() })
+    with_token_rules(TokenRules { inboxes: true, ..TokenRules::default() })
 }
 
 impl Api {
@@ -98,7 +98,7 @@ async fn per_user_limit_errors_name_their_setting_and_service_tokens_are_exempt(
         creation_rates: RateLimiter::for_creations(1),
         publish_rates: RateLimiter::for_publishes(1),
         stream_places: StreamLimit::new(1),
-        ..with_policy(TokenPolicy::default())
+        ..with_token_rules(TokenRules::default())
     };
     let all = UnsignedToken {
         publish: patterns(&["**"]),

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::gaps::interrupt;
 use super::revocations::TOKEN_ID;
 use super::*;
-use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, KeySet, Rights, TokenPolicy, TokenVerifier};
+use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, KeySet, Rights, TokenRules, TokenVerifier};
 use crate::domain::{Retention, Timestamp};
 use crate::http::Hub;
 use crate::mercure::PATH;
@@ -18,7 +18,7 @@ const SUBSCRIBERS: &[u8] = b"a-secret-of-32-bytes-for-subscribers";
 /// Keeps 1,000 updates.
 pub(super) fn hub() -> Hub {
     let keys = |secret| KeySet::secret(secret).expect("a secret");
-    let verifier = |secret| Arc::new(TokenVerifier::new(keys(secret), TokenPolicy::default(), Rights::default()));
+    let verifier = |secret| Arc::new(TokenVerifier::new(keys(secret), TokenRules::default(), Rights::default()));
     Hub {
         publishers: verifier(PUBLISHERS),
         subscribers: verifier(SUBSCRIBERS),

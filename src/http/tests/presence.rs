@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::access::{new_token, patterns, sign, with_policy};
+use super::access::{new_token, patterns, sign, with_token_rules};
 use super::*;
-use crate::auth::{TokenPolicy, UnsignedToken};
+use crate::auth::{TokenRules, UnsignedToken};
 use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
@@ -213,7 +213,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 #[tokio::test]
 async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
     // Inboxes are the per-user topics `inbox:USER`.
-    let api = Api::with(with_policy(TokenPolicy { inboxes: true, ..TokenPolicy::default() })).await;
+    let api = Api::with(with_token_rules(TokenRules { inboxes: true, ..TokenRules::default() })).await;
     let [ada, bob] = ["ada", "bob"].map(|user| sign(&UnsignedToken { subject: Some(user.to_owned()), ..new_token() }));
     let publish = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);
     let read = |topic: &str| request(Method::GET, &format!("/topics/{topic}/sse"), "");
