@@ -24,19 +24,12 @@ pub const COMMENT: &str = ":\n";
 /// follows the prefix.
 const LAST_PART_MARKER: &str = ": parts up to ";
 
-/// Payload format: the content of a message's `data:` field.
+/// How a stream encodes a message in its `data:` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum PayloadFormat {
+pub(crate) enum Encoding {
     /// The whole message, as JSON.
     Full,
     /// Only the message's value.
-    Value,
-}
-
-/// How a stream encodes messages. This extends [`PayloadFormat`], which is public and can't gain variants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Encoding {
-    Full,
     Value,
     /// Like `Value`, but a JSON string is sent as plain text.
     Text,
@@ -47,15 +40,6 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     pub(crate) const ALL: [Self; 4] = [Self::Full, Self::Value, Self::Text, Self::Raw];
-}
-
-impl From<PayloadFormat> for Encoding {
-    fn from(format: PayloadFormat) -> Self {
-        match format {
-            PayloadFormat::Full => Self::Full,
-            PayloadFormat::Value => Self::Value,
-        }
-    }
 }
 
 /// A control event. A bare `EventSource` doesn't show it unless there is a listener for it, but remembers its id.
@@ -205,13 +189,8 @@ impl<'a> Control<'a> {
     }
 }
 
-/// Encodes a message, marking the final one of a topic as such. Mercure hub updates ignore `format`.
-pub fn message(message: &Message, epoch: Epoch, format: PayloadFormat, out: &mut String) {
-    message_as(message, epoch, format.into(), out);
-}
-
-/// Appends a message to `out` as SSE text in the given encoding.
-pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, out: &mut String) {
+/// Appends a message to `out` as SSE text in the given encoding, which updates of the Mercure hub ignore.
+pub(crate) fn message(message: &Message, epoch: Epoch, encoding: Encoding, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
     let value = message.value.as_str();
 
@@ -485,7 +464,7 @@ mod tests {
             retry(Duration::from_millis(1_500), &mut stream);
             let mut expected = Vec::new();
             for (sent, full) in messages {
-                message(&sent, epoch(), if full { PayloadFormat::Full } else { PayloadFormat::Value }, &mut stream);
+                message(&sent, epoch(), if full { Encoding::Full } else { Encoding::Value }, &mut stream);
                 stream.push_str(COMMENT);
                 let mut json = String::new();
                 sent.write_json(epoch(), &mut json);
@@ -506,7 +485,7 @@ mod tests {
         ) {
             let sent = Message { value: JsonText::parse(&serde_json::json!(text).to_string()).expect("JSON"), ..sent };
             let mut stream = String::new();
-            message_as(&sent, epoch(), if is_raw { Encoding::Raw } else { Encoding::Text }, &mut stream);
+            message(&sent, epoch(), if is_raw { Encoding::Raw } else { Encoding::Text }, &mut stream);
             let kind = sent.kind.as_ref().map_or("message", EventType::as_str).to_owned();
             let data = text.replace("\r\n", "\n").replace('\r', "\n");
             prop_assert_eq!(parse(&stream), [ParsedEvent { kind, id: at(sent.position.get()).to_string(), data }]);

@@ -2,7 +2,7 @@
 //!
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. Throughput therefore depends on
 //! the number of writes, so the broker batches. Each topic name and each pattern with subscribers on this node has one
-//! shared in-memory *log* per [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added
+//! shared in-memory *log* per [`frame::Encoding`] in use. A message is encoded once, as an SSE *frame*, and added
 //! to the pending frames of its topic's log, and of the log of each pattern that matches. A *flush* turns the pending
 //! frames into an immutable batch, and every subscriber writes the same bytes.
 //!
@@ -71,7 +71,6 @@ pub use chunk::{Chunk, ChunkBuffer};
 pub(crate) use cut::Cut;
 pub use flush_timer::FlushTimer;
 pub(crate) use frame::Encoding;
-pub use frame::PayloadFormat;
 pub use producer::Producer;
 pub use stats::BrokerStats;
 pub(crate) use stats::DeliveryCounts;
@@ -181,13 +180,7 @@ impl Broker {
 
     /// Creates a subscription. It delivers what comes after [`Subscription::start_position`]; the rest is history.
     /// Topics need not exist.
-    #[must_use]
-    pub fn subscribe(&self, selection: Selection, format: PayloadFormat) -> Subscription {
-        self.subscribe_as(selection, format.into())
-    }
-
-    /// Creates a subscription to the selected topics, whose messages are delivered in the given encoding.
-    pub(crate) fn subscribe_as(&self, selection: Selection, encoding: Encoding) -> Subscription {
+    pub(crate) fn subscribe(&self, selection: Selection, encoding: Encoding) -> Subscription {
         Subscription::new(Arc::clone(&self.inner), selection, encoding)
     }
 

@@ -58,13 +58,8 @@ impl Producer {
     ///
     /// An event without subscribers on this node costs one lookup for its topic, and one for each wildcard layout among
     /// the subscribed patterns. An event with subscribers is also encoded, once per format in use. This method never
-    /// waits.
-    pub fn deliver(&mut self, events: &[Event]) {
-        drop(self.stage(events));
-    }
-
-    /// Appends events to the topic logs, but wakes the waiting subscribers only when the result is dropped.
-    pub(crate) fn stage(&mut self, events: &[Event]) -> Option<DeferredWakeups<'_>> {
+    /// waits. The subscribers are woken when its result is dropped.
+    pub(crate) fn deliver(&mut self, events: &[Event]) -> Option<DeferredWakeups<'_>> {
         if events.is_empty() {
             return None;
         }
@@ -179,7 +174,7 @@ fn encode(event: &Event, epoch: Epoch, format: Encoding, out: &mut String) {
     match event {
         // Subscribers are not told about the creation of a topic, so there is nothing to encode.
         Event::TopicCreated { .. } => {}
-        Event::Published(message) => frame::message_as(message, epoch, format, out),
+        Event::Published(message) => frame::message(message, epoch, format, out),
         Event::TopicDeleted { .. } if format == Encoding::Raw => Cut::Deleted.encode(out),
         Event::TopicDeleted { name, position } => {
             frame::control(&Control::Topic { topic: name, deleted: true }, Cursor { epoch, position: *position }, out);

@@ -53,7 +53,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     }
 
     let loaded = Config::load_reporting_all_errors(command::flags(matches), environment);
-    let warnings = loaded.as_ref().map(Config::all_warnings).unwrap_or_default();
+    let warnings = loaded.as_ref().map(Config::warnings).unwrap_or_default();
     // Warnings are printed even if there is an error, since they may explain it.
     if !output::is_json(matches) {
         warnings.iter().for_each(|warning| report::notice("config", &format!("warning: {warning}")));

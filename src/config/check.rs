@@ -141,10 +141,10 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 }
 
 impl Config {
-    /// Returns [`Self::warnings`], followed by the warnings about individual values and files. Does blocking I/O.
-    pub(crate) fn all_warnings(&self) -> Vec<String> {
+    /// The warnings about combinations of settings, followed by those about individual values and files. Does blocking I/O.
+    pub(crate) fn warnings(&self) -> Vec<String> {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
-        let combinations = self.warnings().into_iter().map(str::to_owned);
+        let combinations = self.combination_warnings().into_iter().map(str::to_owned);
         let patterns = SETTINGS.iter().filter_map(|setting| self.pattern_warning(setting));
         let syntax = SETTINGS.iter().filter_map(|setting| self.syntax_warning(setting));
         let value_warnings =
@@ -188,8 +188,7 @@ impl Config {
     }
 
     /// Combinations that work, but are probably a mistake.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<&'static str> {
+    fn combination_warnings(&self) -> Vec<&'static str> {
         // Public keys may belong to an issuer that also signs tokens for other applications, so the audience should be
         // checked. A secret is rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();

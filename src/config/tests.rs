@@ -37,7 +37,7 @@ fn check_refused(args: &str, expected: &str) {
 
 #[track_caller]
 fn check_warning(args: &str, expected: &str) {
-    let warnings = try_load("", args).expect(args).all_warnings();
+    let warnings = try_load("", args).expect(args).warnings();
     assert!(warnings.iter().any(|warning| warning.contains(expected)), "{args}: {warnings:?}");
 }
 
@@ -58,7 +58,7 @@ fn a_public_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
 #[test]
 fn a_data_directory_that_is_overridden_with_another_gets_a_warning() {
     let file = "data-dir = '/mnt/repl'";
-    let warnings = |file, args| try_load(file, args).expect(args).all_warnings().concat();
+    let warnings = |file, args| try_load(file, args).expect(args).warnings().concat();
     let in_file =
         "line 1: `data-dir` names /mnt/repl, but --data-dir overrides it: the node keeps its data in /srv/repl";
     assert!(warnings(file, "--data-dir=/srv/repl").ends_with(in_file));
@@ -140,7 +140,7 @@ fn a_config_that_implies_token_auth_but_has_no_token_key_is_refused() {
     }
     for harmless in ["REPL_TOKEN_AUDIENCE=", "REPL_CONFIG=", "REPL_CLUSTER_SECRET=", "REPL_TOKEN=", "\u{feff}REPL_ID=1"]
     {
-        assert_eq!(try_load("", harmless).expect(harmless).all_warnings(), [""; 0]);
+        assert_eq!(try_load("", harmless).expect(harmless).warnings(), [""; 0]);
     }
 }
 
@@ -205,7 +205,7 @@ fn a_wrong_separator_in_a_claim_rule_or_between_audiences_gets_a_warning() {
     check_warning("--token-key-file=k REPL_TOKEN_AUDIENCE=web,mobile", "has a comma");
 
     let args = "--token-key-file=k --token-audience=a --token-reject-claim=cognito:groups,sub=auth0|7";
-    assert_eq!(try_load("", args).expect("valid").all_warnings(), [""; 0]);
+    assert_eq!(try_load("", args).expect("valid").warnings(), [""; 0]);
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn with_only_mercure_keys_an_empty_token_secret_is_refused_unless_the_api_requir
 fn a_variable_with_a_byte_order_mark_is_ignored_with_a_warning() {
     let config = try_load("", "\u{feff}REPL_DATA_DIR=/data").expect("valid");
     assert_eq!(config.data_dir, Config::default().data_dir);
-    assert!(config.all_warnings().concat().starts_with("REPL_DATA_DIR is ignored"));
+    assert!(config.warnings().concat().starts_with("REPL_DATA_DIR is ignored"));
 }
 
 #[test]
@@ -280,11 +280,11 @@ fn a_misleading_policy_or_pattern_causes_a_warning() {
         ("[policies.'room:>']", "`>` matches only itself"),
         ("presence = ['a', 'room/#']", "`presence`: `#` matches only itself"),
     ] {
-        let warnings = try_load(file, "").expect(file).all_warnings();
+        let warnings = try_load(file, "").expect(file).warnings();
         assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{warnings:?}");
     }
     let sound = "max-age = '30d'\npresence = 'c++:*'\n[policies.'#rust:*']\nexpire-after = '30d'\npresence-log = 'log'";
-    assert_eq!(try_load(sound, "").expect("valid").all_warnings(), [""; 0]);
+    assert_eq!(try_load(sound, "").expect("valid").warnings(), [""; 0]);
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn a_json_list_or_a_comment_in_a_variable_is_reported() {
         ("REPL_PRESENCE", "news # public", "has a `#` comment"),
         ("REPL_DATA_DIR", "/data\t# the volume", "has a `#` comment"),
     ] {
-        let warnings = load(name, value).expect(value).all_warnings().concat();
+        let warnings = load(name, value).expect(value).warnings().concat();
         assert!(warnings.contains(&format!("{name} {mistake}")), "{value}: {warnings}");
     }
     for (name, value, mistake) in [("REPL_PRESENCE", r#"["a:*"]"#, "brackets"), ("REPL_MAX_AGE", "1d # x", "comment")] {

@@ -14,23 +14,8 @@ use crate::tls::Acceptor;
 
 /// Serves until `stop`, then closes all connections and returns. Requests in flight have [`Limits::drain_timeout`].
 /// `stop` has to be [`App::stop`](super::App::stop), which ends the streams. Streams run on `stream_runtime`. With an
-/// [`Acceptor`], TLS is required.
-pub async fn serve(
-    listener: TcpListener,
-    tls: Option<Acceptor>,
-    // Hands requests to the API once the node has started.
-    gate: StartupGate,
-    metrics: Metrics,
-    limits: Limits,
-    stop: CancellationToken,
-    stream_runtime: Handle,
-) {
-    serve_behind_proxies(Proxies::default(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime)
-        .await;
-}
-
-/// Serves the API on `listener` until `stop`, and trusts the client addresses that `proxies` forward.
-pub(crate) async fn serve_behind_proxies(
+/// [`Acceptor`], TLS is required. The client addresses that `proxies` forward are trusted.
+pub(crate) async fn serve(
     proxies: Proxies,
     listener: TcpListener,
     tls: Option<Acceptor>,

@@ -171,7 +171,7 @@ impl Server {
 
         LeaderFiles::of(config).check()?;
         self.remove_ready_file()?;
-        for warning in config.all_warnings() {
+        for warning in config.warnings() {
             warn!("{warning}");
         }
 

@@ -129,7 +129,7 @@ impl<'a> Parts<'a> {
         let proxies = options::proxies(self.config);
         let tls = self.certificates.clients.clone();
         let port = ClientPort { gate: self.gate.clone(), metrics: self.metrics.clone() };
-        let serving = http::serve_behind_proxies(proxies, clients, tls, port, limits, stop.clone(), fan_out);
+        let serving = http::serve(proxies, clients, tls, port, limits, stop.clone(), fan_out);
         tokio::spawn(self.tasks.essential("client port", Box::pin(serving)))
     }
 

@@ -33,17 +33,17 @@ impl Certificates {
 
     fn reload(&self, rejected: &RejectedFiles) {
         if let Some(clients) = &self.clients {
-            rejected.record(FileGroup::ClientCertificate, clients.try_reload().map_err(clients_error).err());
+            rejected.record(FileGroup::ClientCertificate, clients.reload().map_err(clients_error).err());
         }
         if let Some(peers) = &self.peers {
-            rejected.record(FileGroup::PeerCertificate, peers.try_reload().map_err(peers_error).err());
+            rejected.record(FileGroup::PeerCertificate, peers.reload().map_err(peers_error).err());
         }
     }
 }
 
 fn for_clients(config: &Config) -> Result<Option<Acceptor>, RunError> {
     let (Some(certificate), Some(key)) = (&config.tls_cert, &config.tls_key) else { return Ok(None) };
-    Acceptor::read(certificate.clone(), key.clone()).map(Some).map_err(clients_error)
+    Acceptor::new(certificate.clone(), key.clone()).map(Some).map_err(clients_error)
 }
 
 fn for_peers(config: &Config) -> Result<Option<MutualTls>, RunError> {
@@ -53,7 +53,7 @@ fn for_peers(config: &Config) -> Result<Option<MutualTls>, RunError> {
     };
 
     let host = config.peer_host(config.peer_listen_address());
-    MutualTls::read(certificate.clone(), key.clone(), authority.clone(), host).map(Some).map_err(peers_error)
+    MutualTls::new(certificate.clone(), key.clone(), authority.clone(), host).map(Some).map_err(peers_error)
 }
 
 fn clients_error(source: TlsError) -> RunError {

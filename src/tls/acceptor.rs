@@ -1,7 +1,6 @@
 //! TLS for clients, without client certificates.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -9,8 +8,6 @@ use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::Ticketer;
 use thiserror::Error;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
 use super::pem::{Identity, Pem, to_tls_error};
 use super::reloadable::Reloadable;
@@ -42,30 +39,12 @@ pub enum AcceptError {
 }
 
 impl Acceptor {
-    /// Reads a file with a certificate chain, and one with the private key. Does blocking I/O.
-    ///
-    /// # Errors
-    /// The files can't be used.
-    pub fn new(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
-        Self::read(Input::file(certificate), Input::file(key))
-    }
-
-    /// Like [`Self::new`], but the inputs may also be environment variables.
-    pub(crate) fn read(certificate: Input, key: Input) -> Result<Self, TlsError> {
+    /// Reads a certificate chain and its private key. Does blocking I/O.
+    pub(crate) fn new(certificate: Input, key: Input) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(Reloadable::new([certificate, key], Box::new(server))?)))
     }
 
-    /// Performs the TLS handshake. Has no timeout.
-    ///
-    /// # Errors
-    /// See [`AcceptError`].
-    pub async fn accept(&self, socket: TcpStream) -> Result<TlsStream<TcpStream>, AcceptError> {
-        let socket = refuse_plain(socket).await?;
-        Ok(TlsAcceptor::from(self.config()).accept(socket).await?)
-    }
-
-    /// Begins a handshake whose steps the caller runs. The resulting connection takes less memory while idle than one
-    /// from [`Self::accept`].
+    /// Begins a handshake whose steps the caller runs. It has no timeout.
     pub(crate) async fn begin(&self, socket: TcpStream) -> Result<Handshake<TcpStream>, AcceptError> {
         let socket = refuse_plain(socket).await?;
         Ok(Handshake::new(self.config(), socket)?)
@@ -76,13 +55,7 @@ impl Acceptor {
     }
 
     /// Reads the files again, and uses them if they have changed. Does blocking I/O.
-    pub fn reload(&self) {
-        // The error has been logged.
-        let _ = self.try_reload();
-    }
-
-    /// Like [`Self::reload`], but says why the files can't be used.
-    pub(crate) fn try_reload(&self) -> Result<(), TlsError> {
+    pub(crate) fn reload(&self) -> Result<(), TlsError> {
         self.0.reload()
     }
 

@@ -31,7 +31,7 @@ pub(crate) use self::client::{CertificateFault, ClientTls, Trust};
 // `TlsError`: a local certificate or key is unusable. `TlsFault`: why a handshake failed.
 pub use self::error::{TlsError, TlsFault};
 pub(crate) use self::mutual::is_certificate_error;
-pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};
+pub use self::mutual::{MutualTls, PeerCertificate, Stream, is_tls_error};
 pub use self::pem::expires;
 pub(crate) use self::socket::{Handshake, TlsSocket};
 

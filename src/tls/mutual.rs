@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -19,16 +18,6 @@ use super::pem::{Identity, Pem, to_tls_error};
 use super::reloadable::Reloadable;
 use super::{TlsError, provider};
 use crate::text::Input;
-
-/// The files for mutual TLS.
-#[derive(Clone, Debug)]
-pub struct MutualTlsFiles {
-    /// The node's certificate chain.
-    pub certificate: PathBuf,
-    pub key: PathBuf,
-    /// The certificate of the cluster's own CA. Every certificate that it has signed belongs to a node.
-    pub authority: PathBuf,
-}
 
 /// Makes mutual TLS connections between nodes. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -53,13 +42,7 @@ impl MutualTls {
     ///
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
-    pub fn new(files: MutualTlsFiles, host: String) -> Result<Self, TlsError> {
-        let MutualTlsFiles { certificate, key, authority } = files;
-        Self::read(Input::file(certificate), Input::file(key), Input::file(authority), host)
-    }
-
-    /// Like [`Self::new`], but the inputs may also be environment variables.
-    pub(crate) fn read(certificate: Input, key: Input, ca: Input, host: String) -> Result<Self, TlsError> {
+    pub fn new(certificate: Input, key: Input, ca: Input, host: String) -> Result<Self, TlsError> {
         let make = move |files: &[Pem; 3]| configs(files, &host);
         Ok(Self(Arc::new(Reloadable::new([certificate, key, ca], Box::new(make))?)))
     }
@@ -87,13 +70,7 @@ impl MutualTls {
     }
 
     /// Reads the files again, and uses them if they have changed. Does blocking I/O.
-    pub fn reload(&self) {
-        // The error has been logged.
-        let _ = self.try_reload();
-    }
-
-    /// Like [`Self::reload`], but says why the files can't be used.
-    pub(crate) fn try_reload(&self) -> Result<(), TlsError> {
+    pub(crate) fn reload(&self) -> Result<(), TlsError> {
         self.0.reload()
     }
 

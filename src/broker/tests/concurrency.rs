@@ -50,7 +50,7 @@ async fn read(
             }
         }
         drop(subscription);
-        subscription = broker.subscribe(selection.clone(), PayloadFormat::Full);
+        subscription = broker.subscribe(selection.clone(), Encoding::Full);
     }
 }
 

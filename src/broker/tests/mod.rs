@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use super::{Broker, BrokerOptions, Delivery, FlushTimer, PayloadFormat, Producer, Subscription};
+use super::{Broker, BrokerOptions, Delivery, Encoding, FlushTimer, Producer, Subscription};
 use crate::domain::{Epoch, Headers, JsonText, Message, Pattern, Position, Selection, Seq, Timestamp, TopicName};
 use crate::state::Event;
 
@@ -61,7 +61,7 @@ impl Fixture {
     }
 
     fn subscribe(&self, selection: &str) -> Subscription {
-        self.broker.subscribe(select(selection), PayloadFormat::Full)
+        self.broker.subscribe(select(selection), Encoding::Full)
     }
 
     /// A subscription that has been polled, so that it waits for the next message.

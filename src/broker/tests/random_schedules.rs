@@ -17,7 +17,7 @@ enum EventKind {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Subscribe(&'static str, PayloadFormat),
+    Subscribe(&'static str, Encoding),
     /// Events that were applied together.
     Deliver(Vec<(usize, EventKind)>),
     /// One call of `next` by one of the subscriptions.
@@ -52,7 +52,7 @@ const SELECTIONS: [&str; 13] = [
 
 fn step() -> impl Strategy<Value = Step> {
     let selection = prop::sample::select(SELECTIONS.as_slice());
-    let format = prop_oneof![3 => Just(PayloadFormat::Full), 1 => Just(PayloadFormat::Value)];
+    let format = prop_oneof![3 => Just(Encoding::Full), 1 => Just(Encoding::Value)];
     // Large ones fill the buffer of a merge, and the batches of a log.
     let message = prop_oneof![4 => Just(10), 1 => 0..20_000_usize].prop_map(EventKind::Message);
     let kind = prop_oneof![8 => message, 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
@@ -71,7 +71,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Reader {
     subscription: Subscription,
     selection: Selection,
-    format: PayloadFormat,
+    format: Encoding,
     /// The events that it has yet to get, with their topics.
     expected: VecDeque<(String, TopicName)>,
     /// It has missed messages, and not yet seen [`Delivery::Behind`].

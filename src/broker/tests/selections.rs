@@ -51,7 +51,7 @@ fn a_message_that_matches_by_both_name_and_pattern_is_delivered_once() {
 fn each_payload_format_has_its_own_frames() {
     let mut fixture = Fixture::new();
     let mut full = fixture.subscribe("a");
-    let mut value = fixture.broker.subscribe(select("a"), PayloadFormat::Value);
+    let mut value = fixture.broker.subscribe(select("a"), Encoding::Value);
     drain(&mut full);
     drain(&mut value);
     fixture.publish(&["a"]);

@@ -120,7 +120,7 @@ impl Node {
     /// Its subscribers have to learn that they have missed something.
     async fn install_snapshot_of(&mut self, leader: &mut Self) {
         let all = Selection::pattern(Pattern::parse("**").expect("a pattern"));
-        let mut subscription = self.broker.subscribe_as(all, Encoding::Full);
+        let mut subscription = self.broker.subscribe(all, Encoding::Full);
         let snapshot = leader.machine.get_current_snapshot().await.expect("read").expect("a checkpoint");
         self.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.expect("installed");
         assert_eq!(subscription.next().now_or_never(), Some(Delivery::Behind));

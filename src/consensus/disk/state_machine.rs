@@ -116,7 +116,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
             self.replica.store().pacer().note_logged(bytes);
             let (outcomes, events) = self.replica.apply(entries)?;
-            let wake_on_drop = self.producer.stage(&events);
+            let wake_on_drop = self.producer.deliver(&events);
             self.replica.publish_progress();
 
             for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {

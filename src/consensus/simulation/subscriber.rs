@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::history::{Message, Seen, Subscriber};
 use super::net::SimNetwork;
 use super::world::Process;
-use crate::broker::{Delivery, PayloadFormat};
+use crate::broker::{Delivery, Encoding};
 use crate::domain::{NodeId, Position, Selection, TopicName};
 use crate::state::{HistoryScan, MessageSource, PageLimit, WantedMessages};
 
@@ -83,7 +83,7 @@ impl SimSubscriber {
         cursor: &mut Position,
         seen: &mut Vec<Message>,
     ) {
-        let mut subscription = process.broker.subscribe(selection.clone(), PayloadFormat::Full);
+        let mut subscription = process.broker.subscribe(selection.clone(), Encoding::Full);
         let from = subscription.start_position();
         if *cursor > from {
             // If it has seen more at another node, it waits until this one has caught up.

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::interval;
 
 use super::*;
-use crate::http::{Limits, StartupGate, serve};
+use crate::http::{ClientPort, Limits, Proxies, StartupGate, serve};
 use crate::tls::Acceptor;
 
 /// A timeout before which nothing has to happen: a busy machine may pause for longer.
@@ -51,7 +51,8 @@ impl Server {
         let (metrics, stop) = (app.metrics.clone(), app.stop.clone());
         let (gate, api) = (StartupGate::new(&app.options), Api::new(app));
         gate.open(api.clone());
-        let task = tokio::spawn(serve(listener, tls, gate, metrics, limits, stop.clone(), stream_runtime));
+        let port = ClientPort { gate, metrics };
+        let task = tokio::spawn(serve(Proxies::default(), listener, tls, port, limits, stop.clone(), stream_runtime));
         Self { address, api, stop, task }
     }
 

@@ -18,6 +18,7 @@ use super::sockets::{
 };
 use super::*;
 use crate::http::Limits;
+use crate::text::Input;
 use crate::tls::Acceptor;
 use crate::tls::tests::ca::{Files, TestCa};
 
@@ -33,7 +34,7 @@ impl TlsServer {
     async fn start(limits: Limits) -> Self {
         let (dir, ca) = (tempfile::tempdir().expect("a directory"), TestCa::new());
         let Files { certificate, key } = ca.issue(dir.path(), "node", &["localhost"]);
-        let acceptor = Acceptor::new(certificate, key).expect("a valid certificate");
+        let acceptor = Acceptor::new(Input::file(certificate), Input::file(key)).expect("a valid certificate");
         let server = Server::with_tls(limits, Some(acceptor.clone())).await;
         Self { server, ca, acceptor, dir }
     }
@@ -114,7 +115,7 @@ async fn a_new_certificate_is_used_for_new_connections_and_open_streams_continue
     let other = TestCa::new();
     assert!(tls.connect(&other, "http/1.1").await.is_err(), "not yet");
     other.issue(tls.dir.path(), "node", &["localhost"]);
-    tls.acceptor.reload();
+    tls.acceptor.reload().expect("a valid certificate");
     tls.connect(&other, "http/1.1").await.expect("the new certificate");
     assert!(tls.connect(&tls.ca, "http/1.1").await.is_err(), "the old certificate");
     tls.server.api.post("/topics/t", r#"{"value":"still here"}"#).await;

@@ -146,7 +146,7 @@ impl Stream {
         let mut frames = String::new();
         let mut ends = Vec::with_capacity(messages.len());
         for message in messages {
-            frame::message_as(message, self.node.epoch(), self.format, &mut frames);
+            frame::message(message, self.node.epoch(), self.format, &mut frames);
             ends.push((message.position, frames.len()));
         }
         self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends)

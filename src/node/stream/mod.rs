@@ -171,7 +171,7 @@ impl Node {
             subscribed.topics.extend(request.presence_targets.internal_topics());
             if request.format == Encoding::Raw { Kind::Raw(Box::default()) } else { Kind::Plain }
         };
-        let subscription = self.inner.broker.subscribe_as(subscribed, request.format);
+        let subscription = self.inner.broker.subscribe(subscribed, request.format);
         Ok(self.start_stream(request, subscription, kind))
     }
 

@@ -75,11 +75,8 @@ impl Poll {
         let topic_deletion_count = node.inner.consensus.replica().read(Machine::deletion_count);
         let is_behind = || request.start != Start::Cursor(node.cursor());
 
-        let presence_changes = if watched.topics.is_empty() {
-            None
-        } else {
-            Some(node.inner.broker.subscribe_as(watched, request.format))
-        };
+        let presence_changes =
+            if watched.topics.is_empty() { None } else { Some(node.inner.broker.subscribe(watched, request.format)) };
         Self {
             opened,
             deadline: opened + wait,

@@ -3,8 +3,9 @@
 use tempfile::TempDir;
 
 use super::*;
+use crate::text::Input;
+use crate::tls::MutualTls;
 use crate::tls::tests::ca::{Files, TestCa};
-use crate::tls::{MutualTls, MutualTlsFiles};
 
 /// A certificate authority and the directory of its files.
 struct Cluster {
@@ -21,7 +22,7 @@ impl Cluster {
     fn node(&self, number: u64, host: &str) -> Endpoint {
         let ca = self.ca.write_certificate(self.dir.path(), "authority");
         let Files { certificate, key } = self.ca.issue(self.dir.path(), &number.to_string(), &[host]);
-        let mutual_tls = MutualTls::new(MutualTlsFiles { certificate, key, authority: ca }, host.to_owned());
+        let mutual_tls = MutualTls::new(Input::file(certificate), Input::file(key), Input::file(ca), host.to_owned());
         Endpoint { tls: Some(mutual_tls.expect("valid files")), ..node(number, None) }
     }
 }
@@ -78,7 +79,8 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     let pem = [std::fs::read(foreign.join("authority.pem")), std::fs::read(ca.join("authority.pem"))];
     let both = foreign.join("both.pem");
     std::fs::write(&both, pem.map(|pem| pem.expect("read")).concat()).expect("written");
-    let mutual_tls = MutualTls::new(MutualTlsFiles { certificate, key, authority: both }, "127.0.0.1".to_owned());
+    let mutual_tls =
+        MutualTls::new(Input::file(certificate), Input::file(key), Input::file(both), "127.0.0.1".to_owned());
     let caller = Endpoint { tls: Some(mutual_tls.expect("valid files")), ..node(1, None) };
     let [caller, callee] = call(caller, ours.node(2, "127.0.0.1"), Channel::Join).await.expect_err("another authority");
     assert!(caller.contains("from the same CA") && caller.contains("fatal alert"), "{caller}");

@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use self::ca::{Files, TestCa};
 use super::pem::Pem;
 use super::reloadable::Reloadable;
-use super::{Acceptor, MutualTls, MutualTlsFiles, TlsError};
+use super::{Acceptor, MutualTls, TlsError};
 use crate::text::Input;
 
 fn acceptor(files: &Files) -> Result<Acceptor, TlsError> {
-    Acceptor::new(files.certificate.clone(), files.key.clone())
+    Acceptor::new(Input::file(files.certificate.clone()), Input::file(files.key.clone()))
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
     let files = ours.issue(dir.path(), "node", &["node1.example", "10.0.0.1"]);
     let mutual_tls = |ca: &Path, host: &str| {
         let Files { certificate, key } = files.clone();
-        MutualTls::new(MutualTlsFiles { certificate, key, authority: ca.to_owned() }, host.to_owned())
+        MutualTls::new(Input::file(certificate), Input::file(key), Input::file(ca.to_owned()), host.to_owned())
     };
 
     for host in ["node1.example", "10.0.0.1"] {
@@ -119,7 +119,7 @@ fn a_key_from_a_pipe_stays_in_use_and_is_not_reported_as_rejected() {
     drop(writer);
 
     let key = format!("/dev/fd/{}", reader.as_raw_fd()).into();
-    acceptor(&Files { key, ..files }).expect("valid").try_reload().expect("nothing is rejected");
+    acceptor(&Files { key, ..files }).expect("valid").reload().expect("nothing is rejected");
 }
 
 #[test]
@@ -135,14 +135,14 @@ fn reloading_switches_to_a_new_certificate_only_once_its_matching_key_is_present
     ca.issue_until(dir.path(), "node", &["localhost"], 2050);
     let new_key = fs::read(&files.key).expect("read");
     fs::write(&files.key, key).expect("written");
-    acceptor.reload();
+    acceptor.reload().expect_err("another key");
     assert_eq!(expires(), "2100-01-01T00:00:00Z", "the key belongs to the old certificate");
 
     fs::remove_file(&files.key).expect("removed");
-    acceptor.reload();
+    acceptor.reload().expect_err("no key");
     assert_eq!(expires(), "2100-01-01T00:00:00Z", "there is no key");
 
     fs::write(&files.key, new_key).expect("written");
-    acceptor.reload();
+    acceptor.reload().expect("valid again");
     assert_eq!(expires(), "2050-01-01T00:00:00Z");
 }

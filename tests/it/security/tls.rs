@@ -1,13 +1,13 @@
 //! TLS for clients and between nodes, and the reload of certificates.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
 use repl::domain::NodeId;
 use repl::rpc::{CallError, Channel, Endpoint, Peer, Refusal, Target};
-use repl::tls::{MutualTls, MutualTlsFiles};
+use repl::testing::{Input, MutualTls};
 use rustix::process::Signal;
 
 use crate::support::ca::{Files, TestCa};
@@ -112,21 +112,24 @@ async fn changed_certificates_are_reloaded_automatically() {
 
 /// The TLS files of a node, and the arguments that name them.
 struct PeerFiles {
-    files: MutualTlsFiles,
+    /// The certificate, its key, and the CA's certificate.
+    files: [PathBuf; 3],
     args: [String; 6],
+}
+
+impl PeerFiles {
+    fn load(self, host: &str) -> MutualTls {
+        let [certificate, key, ca] = self.files.map(Input::file);
+        MutualTls::new(certificate, key, ca, host.to_owned()).expect("valid TLS files")
+    }
 }
 
 /// Issues a certificate for a node at `host`.
 fn peer_files(ca: &TestCa, directory: &Path, name: &str, host: &str) -> PeerFiles {
     let Files { certificate, key } = ca.issue(directory, name, &[host]);
-    let files = MutualTlsFiles {
-        certificate,
-        key,
-        authority: ca.write_certificate(directory, &format!("authority-of-{name}")),
-    };
+    let files = [certificate, key, ca.write_certificate(directory, &format!("authority-of-{name}"))];
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-    let args =
-        [("--peer-tls-cert", &files.certificate), ("--peer-tls-key", &files.key), ("--peer-tls-ca", &files.authority)];
+    let args = [("--peer-tls-cert", &files[0]), ("--peer-tls-key", &files[1]), ("--peer-tls-ca", &files[2])];
     let args = args.map(|(flag, file)| [flag.to_owned(), path(file)]).concat();
     PeerFiles { args: args.try_into().expect("three pairs"), files }
 }
@@ -224,7 +227,7 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     let endpoint = Endpoint {
         cluster: Some(foreign.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(MutualTls::new(theirs.files, "127.0.0.1".to_owned()).expect("valid TLS files")),
+        tls: Some(theirs.load("127.0.0.1")),
         ..Endpoint::default()
     };
     let actual = Some(ours.parse().expect("a UUID"));
@@ -257,7 +260,7 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let endpoint = Endpoint {
         cluster: Some(node.cluster.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(MutualTls::new(elsewhere.files, "127.0.0.2".to_owned()).expect("valid TLS files")),
+        tls: Some(elsewhere.load("127.0.0.2")),
         ..Endpoint::default()
     };
     let call = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {
