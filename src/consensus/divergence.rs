@@ -13,6 +13,14 @@ use super::Consensus;
 use super::transport::wire::InstallSnapshot;
 use super::types::{LogId, RaftEntry, TypeConfig, Vote};
 
+/// Why a node stops, and refuses to start again, once a leader has contradicted its history.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the leader's history contradicts this node's, as happens when volumes are restored without `repl recover`. Move \
+     the data directory aside and keep it, since it may hold the only copy of some messages"
+)]
+pub struct HistoryDiverged;
+
 /// This node's Raft state, against which a leader's request is checked for contradictions.
 #[derive(Clone, Copy, Debug)]
 struct LocalHistory {

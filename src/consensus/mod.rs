@@ -79,6 +79,7 @@ pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
 pub use self::disk::upkeep::CompactionError;
 use self::disk::upkeep::MaintenanceLoop;
+pub use self::divergence::HistoryDiverged;
 pub(crate) use self::ephemeral::SilentNodeTracker;
 pub use self::leadership::Leadership;
 pub use self::membership::VOTERS_MAX;
@@ -107,11 +108,13 @@ use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
 use crate::state::eviction::OmittedRecords;
 use crate::storage::{Log, LogFailure, LogMetrics, VirtualExport};
-use crate::task::Supervisor;
+use crate::task::{Panic, Supervisor};
 
 /// Consensus could not be started.
 #[derive(Debug, Error)]
 pub enum StartError {
+    #[error(transparent)]
+    Diverged(HistoryDiverged),
     #[error("invalid election timing: {0}")]
     Timing(String),
     /// This node must stop: another process is running with its id.
@@ -121,16 +124,21 @@ pub enum StartError {
     Storage(String),
 }
 
-/// Why consensus has stopped permanently on this node. Acknowledged writes are on its disk, if that is readable.
+/// Why a node has stopped permanently. Acknowledged writes are on its disk, if that is readable.
 #[derive(Clone, Debug, Error)]
 pub enum Fault {
     #[error(transparent)]
     Log(LogFailure),
     #[error(transparent)]
     Checkpoint(CheckpointError),
-    /// Another error: one of openraft, or the panic of a background task.
+    /// An error of openraft.
     #[error("{0}")]
     Engine(String),
+    #[error(transparent)]
+    Diverged(HistoryDiverged),
+    /// A background task has panicked.
+    #[error(transparent)]
+    Panic(Panic),
 }
 
 /// This node's part in consensus. Cheap to clone.

@@ -38,6 +38,7 @@ impl Remedy {
                 Self::UseOtherRelease
             }
             NodeError::Log(_) => Self::FixVolume,
+            NodeError::Start(StartError::Diverged(_)) => Self::MoveDataDirAside,
             NodeError::LogMissing { .. } | NodeError::IdentityMissing { .. } => Self::of_damage(data_dir),
             NodeError::Recovery(error) => Self::of_checkpoint(error, data_dir),
             NodeError::Start(StartError::Timing(_) | StartError::Expelled(_))

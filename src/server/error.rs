@@ -67,7 +67,9 @@ pub enum RunError {
     Tell(#[source] io::Error),
     #[error("can't set up the export of traces (--otlp-endpoint)")]
     Traces(#[source] reqwest::Error),
-    /// The node was removed from its cluster, or another process runs under its id.
+    #[error("can't start a thread for --auth-url")]
+    AuthThread(#[source] io::Error),
+    /// The cluster no longer accepts the node, for example because it was removed.
     #[error(transparent)]
     Expelled(Expelled),
     /// A disk, consensus or a background task failed. Nothing acknowledged is lost.

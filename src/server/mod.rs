@@ -214,7 +214,7 @@ impl Server {
 
         // Check for a panic last, to include one that happened while the node was starting or stopping.
         if let Some(panic) = tasks.fatal_panic() {
-            return Err(RunError::Fault(Some(Fault::Engine(panic.to_string()))));
+            return Err(RunError::Fault(Some(Fault::Panic(panic.clone()))));
         }
         // Don't log "stopped" for a node that never started. The caller reports the startup error.
         if stopped.is_ok() {

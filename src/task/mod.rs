@@ -12,7 +12,7 @@ use std::any::Any;
 use tokio::task::JoinError;
 
 pub(crate) use self::latch::Latch;
-pub(crate) use self::supervisor::Supervisor;
+pub(crate) use self::supervisor::{Panic, Supervisor};
 
 type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
 

@@ -5,10 +5,6 @@ use tracing::{error, warn};
 use crate::node::Node;
 use crate::task;
 
-/// The error with which a node stops, and refuses to start again, once a leader has contradicted its history.
-pub(in crate::node) const DIVERGED: &str = "the leader's history contradicts this node's, as happens when volumes are restored \
-    without `repl recover`. Move the data directory aside and keep it, since it may hold the only copy of some messages";
-
 impl Node {
     pub(in crate::node) async fn stop_if_diverged(self) {
         self.inner.consensus.wait_until_diverged().await;
