@@ -181,7 +181,7 @@ mod tests {
     async fn log_divergence_is_detected_only_if_an_append_request_conflicts_with_an_applied_entry() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
-        let last = consensus.replicate(vec![Command::Tick.encode()]).await.expect("it leads").index.get();
+        let last = consensus.propose(vec![Command::Tick.encode()]).await.expect("it leads").index.get();
         let term = consensus.leadership().term;
         let id = |term: u64, index| LogId { leader_id: term.into(), index };
         let vote = |term, node| Vote::new_committed(term, NodeId::new(node));

@@ -62,7 +62,7 @@ impl Consensus {
         }
 
         let allocate_id = Command::AllotNode.encode();
-        match self.replicate(vec![allocate_id]).await {
+        match self.propose(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
                     info!(node = node.get(), "allocated a node id");

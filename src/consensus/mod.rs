@@ -198,7 +198,7 @@ impl Consensus {
     ///
     /// # Errors
     /// See [`StartError`]. Nothing was changed on disk.
-    pub(crate) async fn launch(
+    pub(crate) async fn start(
         options: Options,
         erasure: Erasure,
         recovered: Recovered,
@@ -330,13 +330,13 @@ impl Consensus {
     ///
     /// # Errors
     /// See [`ProposeError`]: it says whether the commands may still be applied.
-    pub(crate) async fn replicate(&self, commands: Vec<EncodedCommand>) -> Result<types::Proposed, ProposeError> {
-        self.replicate_in_term(commands, None).await
+    pub(crate) async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<types::Proposed, ProposeError> {
+        self.propose_in_term(commands, None).await
     }
 
     /// Proposes commands in one entry, and waits until this node has applied them. If `term` is given, they are
     /// rejected in any other Raft term.
-    pub(crate) async fn replicate_in_term(
+    pub(crate) async fn propose_in_term(
         &self,
         commands: Vec<EncodedCommand>,
         term: Option<u64>,

@@ -108,7 +108,7 @@ mod tests {
             };
             let mut replicate_entry = async || {
                 let leader = leader.clone();
-                tokio::spawn(async move { leader.replicate(vec![Command::Tick.encode()]).await }); // Any command.
+                tokio::spawn(async move { leader.propose(vec![Command::Tick.encode()]).await }); // Any command.
                 follower.next_append(|append| !append.entries.is_empty(), accept).await
             };
             let (first, second) = (replicate_entry().await, replicate_entry().await);

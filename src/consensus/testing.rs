@@ -62,8 +62,8 @@ pub(super) async fn start_first_node_on(
     };
     let tasks = Supervisor::default();
     let voters = (1..).map(NodeId::new).zip([ClusterNode::default()].into_iter().chain(second)).collect();
-    let launch = Consensus::launch(options, Erasure::new(Duration::MAX), recovered, producer, Some(voters), &tasks);
-    let consensus = Box::pin(launch).await.expect("it starts");
+    let start = Consensus::start(options, Erasure::new(Duration::MAX), recovered, producer, Some(voters), &tasks);
+    let consensus = Box::pin(start).await.expect("it starts");
     assert!(timeout(TEST_TIMEOUT, consensus.wait(|now| now.leader == Some(node))).await.expect("it is elected"));
     consensus
 }

@@ -66,7 +66,7 @@ impl Api {
         let app = Arc::new(app);
         let router = router
             .fallback(async |uri: Uri| Problem::route_not_found(&uri, "See /openapi.json for the routes of this API."))
-            .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
+            .method_not_allowed_fallback(async || Problem::new(ErrorCode::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
         let router = origin::cors(&app.options).layer(AdmissionRouter { app: Arc::clone(&app), router });
         Self { app, classifier: Classifier::new(&paths), router, refused_origins: Arc::default() }

@@ -66,7 +66,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
         let byte = invalid.valid_up_to() + 1;
         let detail =
             format!("Byte {byte} is not valid UTF-8. Send the body as UTF-8, not in an encoding such as Windows-1252.");
-        return Err(Problem::of(ErrorCode::MalformedJson, detail));
+        return Err(Problem::new(ErrorCode::MalformedJson, detail));
     }
     Err(error.into())
 }
@@ -77,7 +77,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
 /// preflight, but not `application/json`.
 pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
     if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        return Err(Problem::of(ErrorCode::UnsupportedMediaType, "Send the body without Content-Encoding."));
+        return Err(Problem::new(ErrorCode::UnsupportedMediaType, "Send the body without Content-Encoding."));
     }
     let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     Ok(value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase())
@@ -85,7 +85,7 @@ pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
 
 /// The error for a body with a media type that the route doesn't take.
 pub(super) fn unsupported_media_type(expected: &str) -> Problem {
-    Problem::of(ErrorCode::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
+    Problem::new(ErrorCode::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
 /// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A slow
@@ -109,7 +109,7 @@ pub(super) async fn read(
         let chunk = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
             Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
-            Err(_) => return Err(Problem::of(ErrorCode::IncompleteBody, "Send the whole body.")),
+            Err(_) => return Err(Problem::new(ErrorCode::IncompleteBody, "Send the whole body.")),
         };
         buffer.push(chunk);
 
@@ -126,7 +126,7 @@ pub(super) async fn read(
 
     let body = buffer.into_bytes();
     let text = text::strip_bom(&body);
-    let text = text.map_err(|_| Problem::of(ErrorCode::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
+    let text = text.map_err(|_| Problem::new(ErrorCode::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
     Ok(body.slice_ref(text))
 }
 
@@ -164,12 +164,12 @@ impl BodyBuffer {
 fn body_timeout_problem() -> Problem {
     let kibibytes = BYTES_PER_READ_TIMEOUT / 1024;
     let seconds = READ_TIMEOUT.as_secs();
-    Problem::of(ErrorCode::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
+    Problem::new(ErrorCode::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
 }
 
 /// The error for a body, or a line, of more than `bytes_max`.
 pub(super) fn too_large(bytes_max: usize) -> Problem {
-    Problem::of(ErrorCode::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
+    Problem::new(ErrorCode::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
 }
 
 #[cfg(test)]
@@ -186,7 +186,7 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Ok::<_, Infallible>(vec![b'x'; bytes_per_second])
         });
-        let reauthenticate = || if is_revoked { Err(Problem::of(ErrorCode::InvalidToken, "")) } else { Ok(()) };
+        let reauthenticate = || if is_revoked { Err(Problem::new(ErrorCode::InvalidToken, "")) } else { Ok(()) };
         let body = read(Body::from_stream(chunks), usize::MAX, reauthenticate).await;
         body.map(|body| body.len()).map_err(|problem| problem.error_code())
     }

@@ -40,7 +40,7 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, Problem>
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
     match (tokens.next(), tokens.next()) {
         (token, None) => Ok(token),
-        (_, Some(_)) => Err(Problem::of(ErrorCode::InvalidToken, "Send one header `Authorization: Bearer …`.")),
+        (_, Some(_)) => Err(Problem::new(ErrorCode::InvalidToken, "Send one header `Authorization: Bearer …`.")),
     }
 }
 

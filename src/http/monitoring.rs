@@ -73,6 +73,6 @@ fn routes() -> Router<Arc<App>> {
                 "This port (`--metrics-listen`) has only /metrics, /livez, /readyz and /cluster.",
             )
         })
-        .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
+        .method_not_allowed_fallback(async || Problem::new(ErrorCode::MethodNotAllowed, "See the Allow header."))
         .layer(Extension(Caller::Unrestricted))
 }

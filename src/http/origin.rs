@@ -187,7 +187,7 @@ pub(super) fn check_cookie_origin(options: &Options, parts: &Parts) -> Result<()
     if is_allowed {
         return Ok(());
     }
-    Err(Problem::of(
+    Err(Problem::new(
         ErrorCode::OriginNotAllowed,
         "Allow the page's origin with --cors-origin, or send the token as `Authorization: Bearer …`.",
     ))
@@ -220,7 +220,7 @@ pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Pro
         is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_origin_with_host(host))
     };
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
-        return Err(Problem::of(
+        return Err(Problem::new(
             ErrorCode::HostNotAllowed,
             "This node listens only on loopback. Use localhost, 127.0.0.1, [::1] or the host in --advertise. A proxy \
              must also send one of these names in the `Host` header.",

@@ -41,7 +41,7 @@ where
     // The router has decoded the parameter. This fails only if the result isn't UTF-8.
     let parameters = RawPathParams::from_request_parts(parts, &())
         .await
-        .map_err(|_| Problem::of(invalid_utf8_code, "Percent-encode the path as UTF-8."))?;
+        .map_err(|_| Problem::new(invalid_utf8_code, "Percent-encode the path as UTF-8."))?;
     let (_, text) = parameters.iter().next().expect("only used in routes with a parameter");
     Ok(parse(text)?)
 }

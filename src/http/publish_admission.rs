@@ -45,7 +45,7 @@ impl<'a> PublishAdmission<'a> {
         let detail = "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. \
                       Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`), which counts \
                       each message of earlier batches, too. A backend needs a token with `repl.service`.";
-        Err(Problem::of(ErrorCode::PublishRate, detail)
+        Err(Problem::new(ErrorCode::PublishRate, detail)
             .retry_after(rates.time_until_available(requester.limit_key(), message_count)))
     }
 
@@ -72,7 +72,7 @@ impl<'a> PublishAdmission<'a> {
             app.metrics.record_limit_refusal(Limit::CreationRate, requester);
             let detail =
                 format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
-            return Err((*creation, Problem::of(ErrorCode::TooLarge, detail)));
+            return Err((*creation, Problem::new(ErrorCode::TooLarge, detail)));
         }
 
         for (taken, creation) in creations.iter().enumerate() {

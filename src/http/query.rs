@@ -105,7 +105,7 @@ pub(super) fn invalid(name: &str, expected: &str) -> Problem {
 /// Builds the error for an invalid query parameter. `advice` must include its final punctuation.
 pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
     let name = echo::truncate_parameter_name(name);
-    Problem::of(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
+    Problem::new(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
 }
 
 /// Truncates a page to `limit` items. Callers fetch one extra item to learn whether another page follows. If one does,

@@ -103,7 +103,7 @@ impl Problem {
         let problem = |advice: &str| {
             let detail =
                 format!("Nothing was stored: this exceeds the quota for one user (`--{}`). {advice}", limit.setting());
-            Self::of(ErrorCode::QuotaExceeded, detail).with("setting", limit.setting())
+            Self::new(ErrorCode::QuotaExceeded, detail).with("setting", limit.setting())
         };
         let Some(wait) = wait else { return problem("It is more than a whole day allows, so send less.") };
         let at = now.plus(wait + Duration::from_millis(1)).to_string();

@@ -145,7 +145,7 @@ impl App {
             return Ok(());
         }
         self.metrics.record_limit_refusal(Limit::CreationRate, requester);
-        Err(Problem::of(
+        Err(Problem::new(
             ErrorCode::CreationRate,
             "Nothing was created. Create topics and tickets more slowly: the request exceeds the limit for one user \
              (`--max-creation-rate`). To exempt a backend, give it a token with `repl.service`.",

@@ -79,7 +79,7 @@ impl RetryLater {
         let cause = self.limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
         let detail =
             format!("This node can't serve the stream now{cause}. Try again in a moment, or use another node.");
-        Problem::of(ErrorCode::NotReady, detail).retry_after(self.wait)
+        Problem::new(ErrorCode::NotReady, detail).retry_after(self.wait)
     }
 }
 

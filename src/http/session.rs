@@ -189,7 +189,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             _ => Duration::ZERO,
         };
         let detail = "The application can't check your session now. Try again in a moment.";
-        Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
+        Problem::new(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
     })
 }
 
@@ -258,7 +258,7 @@ mod tests {
     #[tokio::test]
     async fn a_guest_whose_session_check_was_skipped_gets_a_deferred_one_unless_their_stream_is_raw() {
         let verifier = TokenVerifier::new(KeySet::default(), TokenRules::default(), Rights::default());
-        let problem = Arc::new(Problem::of(ErrorCode::NotReady, "The session can't be checked."));
+        let problem = Arc::new(Problem::new(ErrorCode::NotReady, "The session can't be checked."));
         let guest = Caller::UnusableCookies(verifier.anonymous(), problem);
         let (mut parts, body) = Request::new(Body::empty()).into_parts();
         parts.extensions.insert(Arc::new(SessionContext {

@@ -33,7 +33,7 @@ pub(super) async fn look_up_credential(
 ) -> Result<Arc<Credential>, Problem> {
     let refuse = |detail| {
         app.metrics.token_refused("ticket");
-        Problem::of(ErrorCode::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
+        Problem::new(ErrorCode::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
     };
     let retry_later = || Problem::retry_later(RequestKind::of(parts));
 

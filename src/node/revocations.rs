@@ -29,7 +29,7 @@ impl Node {
     ///
     /// # Errors
     /// The write is refused if there are too many revocations. See [`WriteError`] for other errors.
-    pub(crate) async fn add_revocation(
+    pub(crate) async fn revoke(
         &self,
         target: RevocationTarget,
         until: Timestamp,
@@ -56,7 +56,7 @@ impl Node {
         let revoked = tokio::spawn(async move {
             let now = Timestamp::now();
             sleep(now.next_second().minus(REVOKE_BEFORE_SECOND_ENDS).since(now)).await;
-            node.add_revocation(target, until, Instant::now() + timeout).await
+            node.revoke(target, until, Instant::now() + timeout).await
         });
         revoked.await.map_err(|_| WriteError::Unknown { waited: timeout })??;
 

@@ -16,7 +16,7 @@ impl Node {
     /// # Errors
     /// The write is refused if there are too many tickets, or if the token has been revoked meanwhile. See
     /// [`WriteError`] for other errors.
-    pub(crate) async fn add_ticket(
+    pub(crate) async fn create_ticket(
         &self,
         id: TicketId,
         ticket: Ticket,

@@ -279,7 +279,7 @@ async fn start_node(
     tasks: &Supervisor,
     host: &Host,
 ) -> Result<(Node, TcpListener), NodeError> {
-    let bootstrap = Bootstrap::of(&settings);
+    let bootstrap = Bootstrap::new(&settings);
     let bootstrapped = tasks.stop.child_token();
     let endpoint = settings.unidentified_endpoint(tasks.tracker.clone(), bootstrapped.clone());
 
@@ -294,7 +294,7 @@ async fn start_node(
     let stop_discovery = bootstrapped.drop_guard();
 
     let node = tokio::select! {
-        node = Node::open(settings, bootstrap.clone(), tasks.clone()) => node,
+        node = Node::start(settings, bootstrap.clone(), tasks.clone()) => node,
         never = admin::explain_wait(admin_socket, bootstrap.log().clone()) => match never {},
         never = report_start(&bootstrap, host) => match never {},
         () = host.stop_requested() => Err(NodeError::Stopped),

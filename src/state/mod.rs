@@ -1,6 +1,6 @@
 //! The replicated state machine: applies committed log entries to the topics, identically on every node.
 //!
-//! `Machine::apply_entry` takes an entry of the log. It returns an outcome for each command, for the client that sent
+//! `Machine::apply` takes an entry of the log. It returns an outcome for each command, for the client that sent
 //! it, and the [`Event`]s for subscribers. It is a pure function of the log: no clock, I/O, randomness or iteration
 //! over hash maps. Time and the settings that matter come from the entries, and time never runs backwards. A refusal is
 //! a result like any other, the same on every node.

@@ -370,7 +370,7 @@ impl State {
                 }
                 self.membership = membership;
             }
-            DecodedPayload::Commands(entry) => return self.machine.apply_entry(index, entry, events),
+            DecodedPayload::Commands(entry) => return self.machine.apply(index, entry, events),
         }
         Vec::new()
     }

@@ -55,7 +55,7 @@ impl Model {
         let window = DedupWindow { max_keys: KEYS_MAX, ..DedupWindow::default() };
         let commands: Vec<_> = commands.iter().map(Command::encode).collect();
         let encoded = Entry::join(Timestamp::from_millis(10 * index), window, Quotas::default(), &commands);
-        self.machine.apply_entry(LogIndex::new(index), Entry::decode(&encoded).expect("an entry"), &mut Vec::new());
+        self.machine.apply(LogIndex::new(index), Entry::decode(&encoded).expect("an entry"), &mut Vec::new());
         self.log.push(RaftEntry::new(LogId { leader_id: 1.into(), index }, EntryPayload::Normal(Proposal(encoded))));
     }
 }

@@ -394,7 +394,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         // Any command will do: a tick only expires old data.
-        let mut propose = Box::pin(consensus.replicate(vec![Command::Tick.encode()]));
+        let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
         let last_log_index = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());

@@ -153,7 +153,7 @@ impl Caller {
         let mut users = valid.iter().map(|credential| &credential.bearer.subject).chain(&rejected_users);
         if users.any(|user| *user != newest.bearer.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
-            return Err(Problem::of(ErrorCode::InvalidToken, detail));
+            return Err(Problem::new(ErrorCode::InvalidToken, detail));
         }
         RefusalAttribution::set(parts, newest.bearer.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
@@ -352,13 +352,13 @@ impl Caller {
 
     fn denial_problem(&self, denial_text: &str) -> Problem {
         match self {
-            Self::Unrestricted | Self::Anonymous(_) => Problem::of(
+            Self::Unrestricted | Self::Anonymous(_) => Problem::new(
                 ErrorCode::Unauthenticated,
                 format!("{denial_text} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
             Self::UnusableCookies(_, problem) => Problem::clone(problem),
             Self::Authenticated(_) => {
-                Problem::of(ErrorCode::Forbidden, format!("{denial_text} with this token. Get one that allows it."))
+                Problem::new(ErrorCode::Forbidden, format!("{denial_text} with this token. Get one that allows it."))
             }
         }
     }

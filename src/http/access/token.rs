@@ -97,7 +97,7 @@ impl TokenRejection {
         match self {
             Self::Token(error) => error.into(),
             Self::Revoked => Refusal::Revoked.into(),
-            Self::RevokedWithoutIat => Problem::of(
+            Self::RevokedWithoutIat => Problem::new(
                 ErrorCode::InvalidToken,
                 "The token's subject was revoked, and the token has no `iat` to show that it is newer. Sign tokens with `iat`, in seconds.",
             ),

@@ -89,7 +89,7 @@ async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     let (_, kind, text) = FILES
         .iter()
         .find(|(file, ..)| *file == name)
-        .ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "The console has no such file."))?;
+        .ok_or_else(|| Problem::new(ErrorCode::RouteNotFound, "The console has no such file."))?;
     Ok((HEADERS, [(CONTENT_TYPE, *kind)], text.read()?).into_response())
 }
 

@@ -35,7 +35,8 @@ impl FromRequestParts<Arc<App>> for HubContext {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let off = || Problem::of(ErrorCode::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
+        let off =
+            || Problem::new(ErrorCode::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
         let hub = app.options.hub.clone().ok_or_else(off)?;
 
         let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
@@ -49,7 +50,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
             let is_secure = hub.serves_tls || forwarded.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
             HubUrl::parse(&format!("{}://{host}{PATH}", if is_secure { "https" } else { "http" }))
         });
-        Ok(Self { hub, url: url.ok_or_else(|| Problem::of(ErrorCode::HostNotAllowed, "Send one valid `Host`."))? })
+        Ok(Self { hub, url: url.ok_or_else(|| Problem::new(ErrorCode::HostNotAllowed, "Send one valid `Host`."))? })
     }
 }
 
@@ -93,7 +94,7 @@ impl HubContext {
         if let Some((_, token)) = query.find(|(name, _)| name == "authorization") {
             if !self.hub.policy.legacy_tokens {
                 let detail = "Send the token in a header or a cookie. In the URL it needs --mercure-legacy-tokens.";
-                return Err(Problem::of(ErrorCode::InvalidToken, detail));
+                return Err(Problem::new(ErrorCode::InvalidToken, detail));
             }
             return accept(verify(&token), false);
         }
@@ -130,7 +131,7 @@ impl HubContext {
             } else {
                 ErrorCode::Unauthenticated
             };
-            Problem::of(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.")
+            Problem::new(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.")
         })
     }
 

@@ -72,7 +72,7 @@ pub(super) fn adapt_cors(method: &str, is_preflight: bool, response: &mut Respon
     match (method, is_preflight) {
         ("OPTIONS", true) => *response.status_mut() = StatusCode::NO_CONTENT,
         ("OPTIONS", false) => {
-            let problem = Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header.");
+            let problem = Problem::new(ErrorCode::MethodNotAllowed, "See the Allow header.");
             *response = ([(ALLOW, "GET,HEAD,POST")], problem).into_response();
         }
         _ => {}

@@ -46,7 +46,7 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
     let update = Update::parse(&body::read(body, BODY_BYTES_MAX, || authenticate().map(drop)).await?)?;
     if let Some(topic) = update.envelope.topics().find(|topic| !grants.may_publish(topic)) {
         let detail = "Publishing to this topic isn't allowed with this token. Get one that allows it.";
-        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", topic.as_str()));
+        return Err(Problem::new(ErrorCode::Forbidden, detail).with("topic", topic.as_str()));
     }
 
     let admission = PublishAdmission::begin(app, &requester, 1)?;
@@ -63,7 +63,7 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
     }
 
     if message.size_bytes() > STORED_BYTES_MAX {
-        return Err(Problem::of(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
+        return Err(Problem::new(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
     }
     admission.admit_bytes_without_quota(&[(&TopicName::hub(), slice::from_ref(&message))])?;
 

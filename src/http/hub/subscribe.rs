@@ -197,5 +197,5 @@ async fn resolve_start(
 }
 
 fn invalid_query(detail: &str) -> Problem {
-    Problem::of(ErrorCode::InvalidQuery, detail)
+    Problem::new(ErrorCode::InvalidQuery, detail)
 }

@@ -26,7 +26,7 @@ pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts:
 async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
     // Subscriptions are kept as presence members of the hub's internal topic.
     if !context.hub.storage_settings.presence {
-        return Err(Problem::of(
+        return Err(Problem::new(
             ErrorCode::RouteNotFound,
             "Subscriptions are listed only with --mercure-subscriptions.",
         ));
@@ -37,10 +37,10 @@ async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) 
     let id = path.id();
     if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {
         let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
-        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", echo::abbreviate(id)));
+        return Err(Problem::new(ErrorCode::Forbidden, detail).with("topic", echo::abbreviate(id)));
     }
     if id.len() > ECHOED_PATH_BYTES_MAX {
-        return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
+        return Err(Problem::new(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
 
     let cpu_account = Requester::for_mercure_client(parts, Some(&grants)).cpu_account();
@@ -58,7 +58,7 @@ async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) 
         path.to_document(all, &last_event_id, version)
     });
     let document = document.await.map_err(|error| Problem::internal(&error))?;
-    let document = document.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "There is no such subscription."))?;
+    let document = document.ok_or_else(|| Problem::new(ErrorCode::RouteNotFound, "There is no such subscription."))?;
 
     let media_type = if version == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
     Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())

@@ -76,7 +76,7 @@ fn serve_page_or_asset(name: &str) -> Result<Response, Problem> {
     }
 
     let (page, html) =
-        PAGES.get(name).ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
+        PAGES.get(name).ok_or_else(|| Problem::new(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
     html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(html_response)
 }
 
@@ -91,6 +91,6 @@ fn html_response(html: Bytes) -> Response {
 /// Redirects to the explanation of an error code.
 async fn redirect_to_error_docs(Path(code): Path<String>) -> Result<Redirect, Problem> {
     let code = ErrorCode::ALL.iter().map(|known| known.as_str()).find(|known| *known == code);
-    let code = code.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs/problems for all codes."))?;
+    let code = code.ok_or_else(|| Problem::new(ErrorCode::RouteNotFound, "See /docs/problems for all codes."))?;
     Ok(Redirect::to(&format!("../docs/problems#{code}")))
 }

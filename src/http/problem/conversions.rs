@@ -17,21 +17,21 @@ impl From<WriteError> for Problem {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Refused(refusal) => refusal.into(),
-            WriteError::NoLeader => Self::of(
+            WriteError::NoLeader => Self::new(
                 ErrorCode::NoLeader,
                 "Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up and \
                  connected; see /cluster.",
             ),
             WriteError::Stopping => {
-                Self::of(ErrorCode::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
+                Self::new(ErrorCode::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
             }
-            WriteError::NotUpgraded { nodes } => Self::of(
+            WriteError::NotUpgraded { nodes } => Self::new(
                 ErrorCode::NotUpgraded,
                 "Nothing was written. Upgrade or start the nodes that `nodes` lists, run `repl cluster upgrade-format`, \
                  and try again.",
             )
             .with("nodes", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>()),
-            WriteError::Unknown { waited } => Self::of(
+            WriteError::Unknown { waited } => Self::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "The cluster did not confirm the write within {} ms. It may still be applied. Retrying is safe for \
@@ -49,13 +49,13 @@ impl From<AdminCommandError> for Problem {
     fn from(error: AdminCommandError) -> Self {
         match error {
             AdminCommandError::Refused(refused) => refused.into(),
-            AdminCommandError::NoLeader => Self::of(
+            AdminCommandError::NoLeader => Self::new(
                 ErrorCode::NoLeader,
                 "The change was probably not made. It needs a leader, which is elected within seconds if a majority of the \
                  voters is up and connected. Start the missing voters first, even to remove one. If they are lost for good, \
                  see `repl recover --help`.",
             ),
-            AdminCommandError::Unreachable { node } => Self::of(
+            AdminCommandError::Unreachable { node } => Self::new(
                 ErrorCode::NodeUnreachable,
                 format!(
                     "Node {node} did not respond. Check that it is running, and try again. If it is gone for good, remove it."
@@ -70,12 +70,12 @@ impl From<AdminCommandRefused> for Problem {
         match refused {
             AdminCommandRefused::NotLeader => AdminCommandError::NoLeader.into(),
             AdminCommandRefused::UnknownNode { node } => {
-                Self::of(ErrorCode::NodeNotFound, format!("No node has the id {node}. See /cluster for the nodes."))
+                Self::new(ErrorCode::NodeNotFound, format!("No node has the id {node}. See /cluster for the nodes."))
             }
             AdminCommandRefused::LastVoter { node } => {
-                Self::of(ErrorCode::LastVoter, format!("Node {node} is the only voter. Add another node first."))
+                Self::new(ErrorCode::LastVoter, format!("Node {node} is the only voter. Add another node first."))
             }
-            AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::of(
+            AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::new(
                 ErrorCode::QuorumAtRisk,
                 format!(
                     "Without node {node} there would be {voters} voters, only {reachable} of them reachable: nothing \
@@ -85,23 +85,24 @@ impl From<AdminCommandRefused> for Problem {
             )
             .with("voters", voters)
             .with("answering", reachable),
-            AdminCommandRefused::VotersFull => Self::of(
+            AdminCommandRefused::VotersFull => Self::new(
                 ErrorCode::VotersFull,
                 format!("There are {VOTERS_MAX} voters already, and more would make writes slower. Remove one first."),
             ),
-            AdminCommandRefused::NotCaughtUp { node } => Self::of(
+            AdminCommandRefused::NotCaughtUp { node } => Self::new(
                 ErrorCode::NotCaughtUp,
                 format!("Node {node} is unreachable, or lags behind the leader. Wait until its lag in /cluster is 0."),
             ),
-            AdminCommandRefused::NotVoter { node } => {
-                Self::of(ErrorCode::NotVoter, format!("Node {node} is a learner. Promote it first, or choose a voter."))
-            }
-            AdminCommandRefused::NoSuccessor => Self::of(
+            AdminCommandRefused::NotVoter { node } => Self::new(
+                ErrorCode::NotVoter,
+                format!("Node {node} is a learner. Promote it first, or choose a voter."),
+            ),
+            AdminCommandRefused::NoSuccessor => Self::new(
                 ErrorCode::NotCaughtUp,
                 "No other voter is reachable, so none could become leader. Start one, or add a node.",
             ),
             AdminCommandRefused::Busy => {
-                Self::of(ErrorCode::Busy, "The membership is already being changed. Check /cluster, and try again.")
+                Self::new(ErrorCode::Busy, "The membership is already being changed. Check /cluster, and try again.")
             }
         }
     }
@@ -112,43 +113,43 @@ impl From<Refusal> for Problem {
         match refusal {
             Refusal::TopicNotFound => Self::topic_not_found(),
             Refusal::TopicExists { existing } => Self::topic_exists(existing),
-            Refusal::TicketsFull => Self::of(
+            Refusal::TicketsFull => Self::new(
                 ErrorCode::TicketsFull,
                 "The cluster has reached its limit of tickets (`--max-tickets`). Retry after some have expired.",
             ),
-            Refusal::RevocationsFull => Self::of(
+            Refusal::RevocationsFull => Self::new(
                 ErrorCode::RevocationsFull,
                 "The cluster has reached its limit of revocations (`--max-revocations`). Each revocation is kept for \
                  `--token-life-max` plus one minute, so lower that setting to the lifetime of your tokens. If you must \
                  revoke a token now, lift an old revocation.",
             ),
-            Refusal::TopicsFull => Self::of(
+            Refusal::TopicsFull => Self::new(
                 ErrorCode::TopicsFull,
                 "The cluster has reached its limit of topics (`--max-topics`). Delete topics that are no longer needed.",
             ),
-            Refusal::SubjectTicketsFull => Self::of(
+            Refusal::SubjectTicketsFull => Self::new(
                 ErrorCode::SubjectTicketsFull,
                 "This subject has reached its limit of tickets (`--max-tickets-per-subject`). Reuse existing tickets: \
                  each can open any number of streams until it expires.",
             ),
-            Refusal::TopicEnded => Self::of(
+            Refusal::TopicEnded => Self::new(
                 ErrorCode::TopicEnded,
                 "Nothing was stored: a final message closed the topic. Publish to another topic, or delete this one first.",
             ),
-            Refusal::WriterSeqReused { .. } => Self::of(
+            Refusal::WriterSeqReused { .. } => Self::new(
                 ErrorCode::WriterSeqReused,
                 "Nothing was stored: the topic already has a message with this `writerSeq`, or a higher one.",
             ),
             Refusal::PolicyNotFound => Self::policy_not_found(),
-            Refusal::PoliciesFull => Self::of(
+            Refusal::PoliciesFull => Self::new(
                 ErrorCode::PoliciesFull,
                 format!("There are {POLICIES_MAX} policies already. Use patterns that match more topics."),
             ),
             // This is a generic fallback: the handler of `POST /messages` builds its own error, with the rejected line
             // and the cause.
-            Refusal::Item(_) => Self::of(ErrorCode::InvalidBody, "Nothing was stored: a line was refused."),
-            Refusal::Revoked => Self::of(ErrorCode::InvalidToken, "The token was revoked."),
-            Refusal::KeyReused { .. } => Self::of(
+            Refusal::Item(_) => Self::new(ErrorCode::InvalidBody, "Nothing was stored: a line was refused."),
+            Refusal::Revoked => Self::new(ErrorCode::InvalidToken, "The token was revoked."),
+            Refusal::KeyReused { .. } => Self::new(
                 ErrorCode::KeyReused,
                 "Use a new key for a new message. A retry has to send exactly the same message.",
             ),
@@ -160,7 +161,7 @@ impl From<NoRoom> for Problem {
     fn from(no_room: NoRoom) -> Self {
         let problem = |cause: &str, remedy: &str| {
             let detail = format!("Nothing was written: {cause}. Delete topics, lower their retention, or {remedy}.");
-            Self::of(ErrorCode::StorageFull, detail)
+            Self::new(ErrorCode::StorageFull, detail)
         };
         match no_room {
             NoRoom::Disks(nodes) => problem("the disks of the cluster are nearly full", "enlarge the disks")
@@ -168,7 +169,7 @@ impl From<NoRoom> for Problem {
             NoRoom::VotersDown(nodes) => {
                 let detail = "Nothing was written: too few voters with free disk space are up. Retry: publishes resume when the \
                               missing voters are back; see /cluster.";
-                Self::of(ErrorCode::NoLeader, detail)
+                Self::new(ErrorCode::NoLeader, detail)
                     .with("missing", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>())
             }
             NoRoom::Total(bytes) => {
@@ -195,7 +196,10 @@ impl From<TokenError> for Problem {
         // `NewKey` means that the token's verification key is still being fetched, so a retry may succeed.
         let code = if error == TokenError::NewKey { ErrorCode::NotReady } else { ErrorCode::InvalidToken };
         let is_too_long = matches!(error, TokenError::Claim(ClaimError::TooLong { .. }));
-        Self::of(code, error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
+        Self::new(
+            code,
+            error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })),
+        )
     }
 }
 
@@ -203,14 +207,14 @@ impl From<HubTokenError> for Problem {
     fn from(error: HubTokenError) -> Self {
         match error {
             HubTokenError::Token(error) => error.into(),
-            _ => Self::of(ErrorCode::InvalidToken, error_as_sentence(&error)),
+            _ => Self::new(ErrorCode::InvalidToken, error_as_sentence(&error)),
         }
     }
 }
 
 impl From<NotReady> for Problem {
     fn from(reason: NotReady) -> Self {
-        let problem = Self::of(ErrorCode::NotReady, format!("Use another node for now: {reason}."));
+        let problem = Self::new(ErrorCode::NotReady, format!("Use another node for now: {reason}."));
         match reason {
             NotReady::NoMajority { voters, missing } => {
                 let missing: Vec<u64> = missing.into_iter().map(NodeId::get).collect();
@@ -231,10 +235,10 @@ impl From<ProbeFailure> for Problem {
         match failure {
             ProbeFailure::NotReady(reason) => reason.into(),
             ProbeFailure::DiskStalled | ProbeFailure::TwoClusters => {
-                Self::of(ErrorCode::NotReady, format!("Use another node for now: {failure}."))
+                Self::new(ErrorCode::NotReady, format!("Use another node for now: {failure}."))
             }
             ProbeFailure::NoVote | ProbeFailure::RolloutHeld { .. } | ProbeFailure::NotLinked { .. } => {
-                Self::of(ErrorCode::NotReady, format!("Don't stop another node yet: {failure}."))
+                Self::new(ErrorCode::NotReady, format!("Don't stop another node yet: {failure}."))
             }
         }
     }
@@ -244,7 +248,7 @@ macro_rules! codes {
     ($($error:ty => $code:ident,)*) => {
         $(impl From<$error> for Problem {
             fn from(error: $error) -> Self {
-                Self::of(ErrorCode::$code, error_as_sentence(&error))
+                Self::new(ErrorCode::$code, error_as_sentence(&error))
             }
         })*
     };
@@ -266,9 +270,9 @@ impl From<PatternError> for Problem {
         match &error {
             // Both errors mean that a wildcard is misplaced.
             PatternError::RestNotLast | PatternError::PartOfLevel => {
-                Self::of(ErrorCode::InvalidPattern, error_as_sentence(&error))
+                Self::new(ErrorCode::InvalidPattern, error_as_sentence(&error))
             }
-            PatternError::Name(source) => Self::of(ErrorCode::InvalidPattern, error_as_sentence(source)),
+            PatternError::Name(source) => Self::new(ErrorCode::InvalidPattern, error_as_sentence(source)),
         }
     }
 }
@@ -276,8 +280,8 @@ impl From<PatternError> for Problem {
 impl From<JsonError> for Problem {
     fn from(error: JsonError) -> Self {
         match error {
-            JsonError::Syntax(_) => Self::of(ErrorCode::MalformedJson, error_as_sentence(&error)),
-            JsonError::TooDeep => Self::of(ErrorCode::InvalidBody, error_as_sentence(&error)),
+            JsonError::Syntax(_) => Self::new(ErrorCode::MalformedJson, error_as_sentence(&error)),
+            JsonError::TooDeep => Self::new(ErrorCode::InvalidBody, error_as_sentence(&error)),
         }
     }
 }
@@ -285,7 +289,7 @@ impl From<JsonError> for Problem {
 impl From<serde_json::Error> for Problem {
     fn from(error: serde_json::Error) -> Self {
         let code = if error.is_data() { ErrorCode::InvalidBody } else { ErrorCode::MalformedJson };
-        Self::of(code, error_as_sentence(&json_error(&error)))
+        Self::new(code, error_as_sentence(&json_error(&error)))
     }
 }
 

@@ -43,7 +43,7 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem. `detail` tells the client what to do. It may quote the request, so a long one is abbreviated.
-    pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self::verbatim(code, echo::abbreviate(detail.into()))
     }
 
@@ -53,13 +53,13 @@ impl Problem {
 
     /// The problem for a path without a route. It leaves out the query, which may hold a token.
     pub(super) fn route_not_found(uri: &Uri, advice: &str) -> Self {
-        Self::of(ErrorCode::RouteNotFound, format!("There is no route for `{}`. {advice}", uri.path()))
+        Self::new(ErrorCode::RouteNotFound, format!("There is no route for `{}`. {advice}", uri.path()))
     }
 
     pub(super) fn disk_too_full_for_changes() -> Self {
         let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
                       large topics one by one.";
-        Self::of(ErrorCode::StorageFull, detail)
+        Self::new(ErrorCode::StorageFull, detail)
     }
 
     /// Adds a field to the problem's JSON object.
@@ -102,19 +102,19 @@ impl Problem {
 
     /// An internal server error whose cause has been logged.
     pub fn failed() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::Internal,
             "Internal server error; see the server log. Retry a write only with an Idempotency-Key.",
         )
     }
 
     pub(super) fn starting() -> Self {
-        Self::of(ErrorCode::NotReady, "The node is starting. Try again in a moment, or use another node.")
+        Self::new(ErrorCode::NotReady, "The node is starting. Try again in a moment, or use another node.")
     }
 
     /// The error for a stream that this node can't serve now: see [`super::retry_later`].
     pub(super) fn retry_later(kind: RequestKind) -> Self {
-        Self { stream_kind_to_retry: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
+        Self { stream_kind_to_retry: Some(kind), ..Self::new(ErrorCode::NotReady, "Try again in a moment.") }
     }
 
     /// Replaces this error with a "reconnect later" response for a stream, with the same retry delay.
@@ -123,7 +123,7 @@ impl Problem {
     }
 
     pub(super) fn revocation_not_found() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::RevocationNotFound,
             "This token or subject is not revoked. `GET /revocations` lists the active revocations.",
         )
@@ -131,22 +131,22 @@ impl Problem {
 
     pub(super) fn policy_declared() -> Self {
         let detail = "This policy is declared in the node's configuration (`--policies`). Change or remove it there.";
-        Self::of(ErrorCode::PolicyDeclared, detail)
+        Self::new(ErrorCode::PolicyDeclared, detail)
     }
 
     pub(super) fn tls_required() -> Self {
-        Self::of(ErrorCode::TlsRequired, "Use a URL that begins with https.")
+        Self::new(ErrorCode::TlsRequired, "Use a URL that begins with https.")
     }
 
     pub(super) fn head_too_large(is_url_too_long: bool) -> Self {
         if is_url_too_long {
-            Self::of(
+            Self::new(
                 ErrorCode::UrlTooLong,
                 "A request's URL and headers are limited to 64 KiB. To follow more topics than fit, use a pattern \
                  (`match=room:*`), or several streams.",
             )
         } else {
-            Self::of(
+            Self::new(
                 ErrorCode::HeadTooLarge,
                 "A request's URL and headers are limited to 64 KiB, and to 100 headers. Send fewer or smaller headers. \
                  If cookies are the cause, serve the broker from its own hostname.",
@@ -155,7 +155,7 @@ impl Problem {
     }
 
     pub fn topic_not_found() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::TopicNotFound,
             "This topic doesn't exist, or your token grants no access to it. Create it with `POST /topics`, or run \
              nodes with `--auto-create`.",
@@ -164,7 +164,7 @@ impl Problem {
 
     /// The response to a token that has no permission for a topic. It must not depend on whether the topic exists.
     pub(super) fn topic_not_permitted() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::TopicNotFound,
             "Your token grants no access to this topic, which may or may not exist. Get a token with a permission for it. \
              `repl token verify` shows what a token allows.",
@@ -172,7 +172,7 @@ impl Problem {
     }
 
     pub(super) fn topic_ended_and_expired() -> Self {
-        Self::of(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
+        Self::new(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
             .with("ended", true)
     }
 
@@ -192,20 +192,23 @@ impl Problem {
         if let Some(log) = presence_log {
             settings.insert("presenceLog".to_owned(), log.as_str().into());
         }
-        Self::of(ErrorCode::TopicExists, "Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.")
-            .with("existing", settings)
+        Self::new(
+            ErrorCode::TopicExists,
+            "Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.",
+        )
+        .with("existing", settings)
     }
 
     /// There is no such topic policy.
     pub fn policy_not_found() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::PolicyNotFound,
             "There is no policy for exactly this pattern. `/policies` lists all of them.",
         )
     }
 
     pub fn presence_off() -> Self {
-        Self::of(
+        Self::new(
             ErrorCode::PresenceOff,
             "Presence is turned off for this topic. Turn it on with `PATCH /topics/{topic}` and `{\"presence\":true}`.",
         )

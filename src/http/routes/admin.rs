@@ -47,7 +47,7 @@ pub async fn serve_admin(listener: UnixListener, api: Api, stop: CancellationTok
 /// Answers every command with the reasons why the node is still waiting for its cluster. Never completes.
 pub(crate) async fn serve_admin_while_joining(listener: UnixListener, log: JoinLog) {
     let explain = async move || {
-        let problem = Problem::of(ErrorCode::NotReady, "The node is waiting for its cluster.");
+        let problem = Problem::new(ErrorCode::NotReady, "The node is waiting for its cluster.");
         ([(CONNECTION, "close")], problem.with("joinProblems", log.lines()))
     };
     // The result can be ignored, because `axum::serve` retries after errors and never returns one.
@@ -72,7 +72,7 @@ fn routes(app: Arc<App>) -> Router {
         .route("/readyz", get(health::ready))
         .route("/metrics", get(metrics_page::page))
         .fallback(async |uri: Uri| Problem::route_not_found(&uri, "See `repl cluster --help` for the commands."))
-        .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
+        .method_not_allowed_fallback(async || Problem::new(ErrorCode::MethodNotAllowed, "See the Allow header."))
         // No token is needed, because the socket's file permissions already restrict who can connect.
         .layer(Extension(Caller::Unrestricted))
         .with_state(app)
@@ -117,7 +117,7 @@ async fn upgrade_format(State(app): State<Arc<App>>) -> Result<Json<FormatBody>,
 async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
     // Only operators can open this socket, so they are told the cause.
     let backup = app.node.backup().await.map_err(|error| {
-        Problem::of(
+        Problem::new(
             ErrorCode::Internal,
             format!("This node can't make a backup now: {}. Try another one.", with_causes(&error)),
         )
@@ -156,7 +156,7 @@ async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathReject
     let node = parse_node_id(node)?;
     if app.node.is_ephemeral(node) {
         let detail = format!("Node {node} is ephemeral, and never votes. Add a node without --ephemeral.");
-        return Err(Problem::of(ErrorCode::NotVoter, detail));
+        return Err(Problem::new(ErrorCode::NotVoter, detail));
     }
     execute_command(&app, AdminCommand::Promote { node }).await
 }
@@ -175,7 +175,7 @@ async fn rebalance(State(app): State<Arc<App>>) -> Result<(StatusCode, Json<Reba
 
 fn parse_node_id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Problem> {
     let Path(id) =
-        node.map_err(|_| Problem::of(ErrorCode::NodeNotFound, "The id of a node is a number; see /cluster."))?;
+        node.map_err(|_| Problem::new(ErrorCode::NodeNotFound, "The id of a node is a number; see /cluster."))?;
     Ok(NodeId::new(id))
 }
 

@@ -146,7 +146,7 @@ impl App {
     /// The position of a cursor, which must be from the current epoch.
     fn position_of_cursor(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
-            Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::of(
+            Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(
                 ErrorCode::ForeignCursor,
                 "The cursor is not part of this cluster's current history. Read without a cursor.",
             )),

@@ -144,8 +144,8 @@ impl TopicOperation {
     /// Returns the number of topics changed: 1, or 0 if another request has deleted the topic.
     async fn run(self, app: Arc<App>, topic: TopicName) -> Result<u64, WriteError> {
         let written = match self {
-            Self::Change(change) => app.node.configure_topic(topic, change, app.write_deadline()).await.map(drop),
-            Self::Delete => app.node.remove_topic(topic, app.write_deadline()).await,
+            Self::Change(change) => app.node.change_topic(topic, change, app.write_deadline()).await.map(drop),
+            Self::Delete => app.node.delete_topic(topic, app.write_deadline()).await,
         };
         match written {
             Err(WriteError::Refused(Refusal::TopicNotFound)) => Ok(0),

@@ -202,7 +202,7 @@ impl App {
         requester.caller.check_topic_access(Some(Action::Publish), &topic)?;
 
         if ended_topics.topics.contains(&topic) {
-            return Err(Problem::of(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
+            return Err(Problem::new(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
         if message.end {
             Box::pin(self.check_end_permission(&requester.caller, &topic, &mut ended_topics.has_caught_up_with_leader))

@@ -95,7 +95,7 @@ pub(crate) async fn set(
         return Err(Problem::policy_declared());
     }
     app.prepare_presence_log_topic(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;
-    let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
+    let is_new = app.node.set_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
 
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let older_topics = app.node.warn_if_existing_topics_differ(&pattern, &policy).await;
@@ -117,7 +117,7 @@ pub(crate) async fn delete(
     if app.node.declared_policy(&pattern).is_some() {
         return Err(Problem::policy_declared());
     }
-    app.node.remove_policy(pattern, app.write_deadline()).await?;
+    app.node.delete_policy(pattern, app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -148,7 +148,7 @@ fn pattern_not_supported(code: ErrorCode, name: &str) -> Problem {
         "`{name}` is no name here, and presence can't be followed by a pattern. For all who come and go, set `presenceLog` on \
          the topics or their policy, and subscribe to that topic: see /docs/presence#a-log-of-joins-and-leaves."
     );
-    Problem::of(code, detail)
+    Problem::new(code, detail)
 }
 
 impl App {

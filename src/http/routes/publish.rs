@@ -181,7 +181,7 @@ async fn store_messages(
     // that one publisher's high number can't block the others.
     let ignores_writer_seq = first_writer_seq.is_some() && app.node.stamps_sender(&topic);
     let first_writer_seq = if ignores_writer_seq { None } else { first_writer_seq };
-    let stored = app.node.publish_messages(topic, messages, first_writer_seq, deadline).await;
+    let stored = app.node.publish(topic, messages, first_writer_seq, deadline).await;
     stored.inspect_err(|error| app.record_limit_refusal(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
             at_line(error.into(), line)
@@ -254,7 +254,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyK
     match (key, values.next()) {
         (None, _) => Ok(None),
         (Some(Ok(key)), None) => Ok(Some(IdempotencyKey::parse(&unquote_key(key))?)),
-        (Some(_), _) => Err(Problem::of(ErrorCode::InvalidKey, "Send one Idempotency-Key header, in UTF-8.")),
+        (Some(_), _) => Err(Problem::new(ErrorCode::InvalidKey, "Send one Idempotency-Key header, in UTF-8.")),
     }
 }
 
@@ -273,7 +273,7 @@ fn unquote_key(key: &str) -> Cow<'_, str> {
 pub(super) async fn read_batch(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Problem> {
     if idempotency_key(&parts.headers)?.is_some() {
         let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
-        return Err(Problem::of(ErrorCode::InvalidKey, detail));
+        return Err(Problem::new(ErrorCode::InvalidKey, detail));
     }
     body::read(body, BATCH_BYTES_MAX, || access::recheck_credential(app, parts)).await
 }
@@ -283,11 +283,11 @@ pub(super) fn numbered_lines(text: &[u8]) -> Result<Vec<(usize, &[u8])>, Problem
     let lines = (1..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty());
     let lines: Vec<_> = lines.take(BATCH_LINES_MAX + 1).collect();
     if lines.len() > BATCH_LINES_MAX {
-        let problem = Problem::of(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} lines."));
+        let problem = Problem::new(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} lines."));
         return Err(problem.with("maxLines", BATCH_LINES_MAX));
     }
     if lines.is_empty() {
-        return Err(Problem::of(ErrorCode::InvalidBody, "Send one message per line, and at least one.").at_line(1));
+        return Err(Problem::new(ErrorCode::InvalidBody, "Send one message per line, and at least one.").at_line(1));
     }
     Ok(lines)
 }
@@ -308,7 +308,7 @@ pub(crate) fn parse_batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(
     let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
 
     if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
-        return Err(Problem::of(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
+        return Err(Problem::new(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
             .at_line(*number));
     }
     Ok(messages)
@@ -324,7 +324,7 @@ impl MessageBody<'_> {
             (key, None) => key,
             (None, Some(key)) => Some(IdempotencyKey::parse(&key)?),
             (Some(_), Some(_)) => {
-                return Err(Problem::of(
+                return Err(Problem::new(
                     ErrorCode::InvalidKey,
                     "Send the key as `key` or as Idempotency-Key, not both.",
                 ));
@@ -352,7 +352,7 @@ pub(super) fn larger_than_retention_problem(bytes_max: u64) -> Problem {
         "The topic keeps at most {bytes_max} bytes, and this message alone has more. Send a smaller one, or raise `maxBytes` \
          with `PATCH /topics/{{topic}}`."
     );
-    Problem::of(ErrorCode::TooLarge, detail).with("maxBytes", bytes_max)
+    Problem::new(ErrorCode::TooLarge, detail).with("maxBytes", bytes_max)
 }
 
 impl App {
@@ -417,7 +417,7 @@ impl App {
             "There is no topic `{topic}`. Did you mean `{parent}`? Messages are posted to `/topics/{{topic}}` itself. If the name \
              is right, write its slashes as `%2F`, or create the topic with `POST /topics`."
         );
-        Err(Problem::of(ErrorCode::TopicNotFound, detail))
+        Err(Problem::new(ErrorCode::TopicNotFound, detail))
     }
 
     /// The write deadline. A retry must also complete before its idempotency keys leave the deduplication window.
@@ -433,7 +433,7 @@ impl App {
         // Add the time that the request has spent on this node, which may include waiting for an election.
         let age = age.saturating_add(arrived.elapsed());
         let left = dedup_window.checked_sub(age).ok_or_else(|| {
-            Problem::of(
+            Problem::new(
                 ErrorCode::KeyForgotten,
                 format!(
                     "The message was first sent {} ms ago. Either the topic remembers idempotency keys for only {} ms \

@@ -27,7 +27,7 @@ impl<S: Sync> FromRequestParts<S> for RecheckInterval {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let asked: Option<Vec<_>> = parts.headers.get_all(HEADER).iter().map(parse).collect();
         let detail = "The header Repl-Presence-Recheck needs a duration from 1s to 24h with its unit, such as `50s`.";
-        Ok(Self(asked.ok_or_else(|| Problem::of(ErrorCode::InvalidQuery, detail))?.into_iter().min()))
+        Ok(Self(asked.ok_or_else(|| Problem::new(ErrorCode::InvalidQuery, detail))?.into_iter().min()))
     }
 }
 

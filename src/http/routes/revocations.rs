@@ -57,7 +57,7 @@ pub(crate) async fn create(
         // token.
         NewRevocation { token: Some(token), .. } if token.starts_with("eyJ") && token.split('.').count() == 3 => {
             let detail = "`token` takes a token's id (`jti`), not the token itself. `repl token verify` shows the id.";
-            return Err(Problem::of(ErrorCode::InvalidBody, detail));
+            return Err(Problem::new(ErrorCode::InvalidBody, detail));
         }
         NewRevocation { token: Some(token), subject: None, ticket: None } => {
             RevocationTarget::Token(validate_name(token)?)
@@ -68,7 +68,7 @@ pub(crate) async fn create(
         NewRevocation { token: None, subject: None, ticket: Some(ticket) } => {
             RevocationTarget::Ticket(TicketId::of(&ticket))
         }
-        _ => return Err(Problem::of(ErrorCode::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
+        _ => return Err(Problem::new(ErrorCode::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
 
     let max_lifetime = app.options.auth.as_ref().map_or(TokenRules::default().life_max, |verifier| verifier.life_max());
@@ -78,7 +78,7 @@ pub(crate) async fn create(
             app.node.revoke_subject(subject, until, app.options.write_timeout).await?;
         }
         RevocationTarget::Token(_) | RevocationTarget::Ticket(_) => {
-            app.node.add_revocation(revoked, until, app.write_deadline()).await?;
+            app.node.revoke(revoked, until, app.write_deadline()).await?;
         }
     }
     Ok(StatusCode::NO_CONTENT)
@@ -123,7 +123,7 @@ pub(crate) async fn lift(
     let target = match query {
         LiftQuery { token: Some(token), subject: None } => RevocationTarget::Token(token),
         LiftQuery { token: None, subject: Some(subject) } => RevocationTarget::Subject(subject),
-        _ => return Err(Problem::of(ErrorCode::InvalidQuery, "Give exactly one of `token` and `subject`.")),
+        _ => return Err(Problem::new(ErrorCode::InvalidQuery, "Give exactly one of `token` and `subject`.")),
     };
     let existed = app.node.lift_revocation(target, app.write_deadline()).await?;
     if existed { Ok(StatusCode::NO_CONTENT) } else { Err(Problem::revocation_not_found()) }
@@ -132,7 +132,7 @@ pub(crate) async fn lift(
 fn validate_name(text: String) -> Result<String, Problem> {
     if text.is_empty() || text.len() > TokenIdentity::NAME_BYTES_MAX {
         let detail = format!("`token` and `subject` must be 1 to {} bytes long.", TokenIdentity::NAME_BYTES_MAX);
-        return Err(Problem::of(ErrorCode::InvalidBody, detail));
+        return Err(Problem::new(ErrorCode::InvalidBody, detail));
     }
     Ok(text)
 }

@@ -73,7 +73,7 @@ pub(crate) fn parse(text: &str) -> Result<After, Problem> {
     let ago = text.parse::<Span>().and_then(|ago| ago.to_duration(SpanRelativeTo::days_are_24_hours()));
     let ago = ago.ok().and_then(|ago| ago.try_into().ok());
     ago.map(After::Ago).ok_or_else(|| {
-        Problem::of(
+        Problem::new(
             ErrorCode::InvalidCursor,
             "Send a cursor (an `id` exactly as it was received), `earliest`, `now`, how long ago (`10m`), or an RFC 3339 time.",
         )

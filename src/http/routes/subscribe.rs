@@ -146,7 +146,7 @@ impl FromParameters for SelectionQuery {
                 // If a parameter is misspelt, that is the more helpful error.
                 unknown_parameters::discard_unknown(parameters)?;
                 let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
-                return Err(Problem::of(ErrorCode::InvalidQuery, detail));
+                return Err(Problem::new(ErrorCode::InvalidQuery, detail));
             }
             selected if selected > REQUESTED_SELECTORS_MAX => {
                 let expected =
@@ -284,7 +284,7 @@ pub(crate) async fn stream_many_topics(
     for topic in selection.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
         if app.node.has_topic(topic).await == Some(false) {
             let detail = format!("No topic has the name `{topic}`. Did you mean `match`?");
-            return Err(Problem::of(ErrorCode::InvalidQuery, detail).with("parameter", "topic"));
+            return Err(Problem::new(ErrorCode::InvalidQuery, detail).with("parameter", "topic"));
         }
     }
     if selection.topics.len() + selection.patterns.len() > AUTHORIZED_SELECTORS_MAX {

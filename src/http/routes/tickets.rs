@@ -70,7 +70,7 @@ pub(crate) async fn create(
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
     if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
         let detail = format!("`lifeSeconds` has to be from 1 to {TTL_SECONDS_MAX}.");
-        return Err(Problem::of(ErrorCode::InvalidBody, detail));
+        return Err(Problem::new(ErrorCode::InvalidBody, detail));
     }
     let expires_at = token_expires_at.min(Timestamp::now().plus(Duration::from_secs(life_seconds)));
 
@@ -78,7 +78,7 @@ pub(crate) async fn create(
     let text = ticket::generate(requester.caller.verification_key().as_ref())?;
     let (presence_data, visible_users) = requester.caller.presence_rights();
     let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
-    let created = app.node.add_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
+    let created = app.node.create_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
     created.inspect_err(|error| app.record_limit_refusal(&requester, error))?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }
@@ -87,7 +87,7 @@ fn parse_selection(new: &NewTicket) -> Result<Selection, Problem> {
     let selected = new.topics.len() + new.patterns.len();
     if !(1..=REQUESTED_SELECTORS_MAX).contains(&selected) {
         let detail = format!("Name 1 to {REQUESTED_SELECTORS_MAX} `topics` and patterns (`match`) in all.");
-        return Err(Problem::of(ErrorCode::InvalidBody, detail));
+        return Err(Problem::new(ErrorCode::InvalidBody, detail));
     }
     Ok(Selection {
         topics: new.topics.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
@@ -99,7 +99,7 @@ fn parse_selection(new: &NewTicket) -> Result<Selection, Problem> {
 fn to_ticket_patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
     let Selection { topics, patterns } = selection;
     if topics.iter().any(|topic| topic.as_str().contains('*')) {
-        return Err(Problem::of(ErrorCode::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
+        return Err(Problem::new(ErrorCode::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
     }
 
     let names = topics.iter().map(|topic| Pattern::parse(topic.as_str())).collect::<Result<Vec<_>, _>>()?;
@@ -111,7 +111,7 @@ fn to_ticket_patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
             "A ticket holds {AUTHORIZED_SELECTORS_MAX} topics and patterns, of {TICKET_PATTERNS_BYTES_MAX} bytes in all. Name fewer, or make `match` \
              more specific: it is combined with the token's patterns."
         );
-        return Err(Problem::of(ErrorCode::InvalidBody, detail));
+        return Err(Problem::new(ErrorCode::InvalidBody, detail));
     }
     Ok(all)
 }

@@ -117,7 +117,7 @@ pub(crate) async fn create(
     app.prepare_presence_log_topic(&requester, &settings, Selection::topic(name.clone())).await?;
 
     let charge = app.charge_daily_quotas(&requester, &[(&name, &[])])?;
-    let created = app.node.ensure_topic(name, settings, app.write_deadline()).await;
+    let created = app.node.create_topic(name, settings, app.write_deadline()).await;
     let created = created.inspect_err(|error| app.record_limit_refusal(&requester, error)).map_err(Problem::from);
     match charge.settle(created)? {
         Created::New(topic) => {
@@ -155,7 +155,7 @@ pub(crate) async fn change(
 ) -> Result<Json<TopicBody>, Problem> {
     let change = change.into();
     app.prepare_presence_log_topic(&requester, &change, Selection::topic(topic.name.clone())).await?;
-    let topic = app.node.configure_topic(topic.name, change, app.write_deadline()).await?;
+    let topic = app.node.change_topic(topic.name, change, app.write_deadline()).await?;
     Ok(Json(app.topic_body_after_write(topic)))
 }
 
@@ -167,7 +167,7 @@ pub(crate) async fn change(
     params(TopicPath),
     responses((status = 204, description = "The topic and its messages were deleted")))]
 pub(crate) async fn delete(State(app): State<Arc<App>>, topic: Topic<access::Manage>) -> Result<StatusCode, Problem> {
-    app.node.remove_topic(topic.name, app.write_deadline()).await?;
+    app.node.delete_topic(topic.name, app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

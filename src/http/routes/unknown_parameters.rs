@@ -117,7 +117,7 @@ mod tests {
         ] {
             for name in names.split(' ') {
                 let expected = format!("Parameter `{name}`: did you mean `{meant}`?");
-                let expected = Problem::of(ErrorCode::InvalidQuery, expected).with("parameter", name);
+                let expected = Problem::new(ErrorCode::InvalidQuery, expected).with("parameter", name);
                 assert_eq!(reject_token_or_misspelling(name, b"1"), Err(expected));
             }
         }

@@ -47,7 +47,7 @@ impl Api {
 
     async fn apply(&self, commands: impl Iterator<Item = Command>) {
         let commands = commands.map(|command| command.encode()).collect();
-        self.app().node.consensus().replicate(commands).await.expect("applied");
+        self.app().node.consensus().propose(commands).await.expect("applied");
     }
 
     pub(super) async fn checkpoint(&self) {

@@ -101,7 +101,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     assert!(poll!(&mut next).is_pending());
     publish("third").await;
     assert_eq!(*sent.borrow(), 1);
-    node.add_revocation(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + WAIT_TIMEOUT)
+    node.revoke(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + WAIT_TIMEOUT)
         .await
         .expect("revoked");
     publish("secret").await;

@@ -19,7 +19,7 @@ impl Api {
     pub(super) async fn revoke(&self) {
         let token = RevocationTarget::Token(TOKEN_ID.to_owned());
         let until = Timestamp::now().plus(TOKEN_LIFE);
-        self.app().node.add_revocation(token, until, Instant::now() + WAIT_TIMEOUT).await.expect("revoked");
+        self.app().node.revoke(token, until, Instant::now() + WAIT_TIMEOUT).await.expect("revoked");
     }
 
     /// Publishes messages to the topic `a`, and moves them from memory to the store.

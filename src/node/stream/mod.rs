@@ -279,7 +279,7 @@ impl Node {
         let inbox = request.presence_user.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
         let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
         if self.inner.settings.new_topics.inboxes && !self.knows_topic(&inbox) && self.readiness().is_ok() {
-            let _ = self.ensure_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
+            let _ = self.create_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
         }
     }
 

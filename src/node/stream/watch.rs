@@ -212,7 +212,7 @@ mod tests {
             quotas: Quotas::default(),
             commands: vec![Command::JoinMissingTopics { node: NodeId::new(1), joined }],
         };
-        machine.apply_entry(LogIndex::new(1), entry, &mut Vec::new());
+        machine.apply(LogIndex::new(1), entry, &mut Vec::new());
         machine.presence_version()
     }
 

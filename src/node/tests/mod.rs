@@ -72,8 +72,8 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
         tracer: Tracer::default(),
     };
     adjust(&mut settings);
-    let bootstrap = Bootstrap::of(&settings);
-    let node = Node::open(settings, bootstrap, tasks).await.expect("a node");
+    let bootstrap = Bootstrap::new(&settings);
+    let node = Node::start(settings, bootstrap, tasks).await.expect("a node");
     tokio::spawn(async move {
         std::future::pending::<()>().await;
         drop(dir);
@@ -95,5 +95,5 @@ fn message(text: &str) -> NewMessage {
 }
 
 async fn publish(node: &Node, text: &str, deadline: Instant) -> Result<(), WriteError> {
-    node.publish_messages(topic(), vec![message(text)], None, deadline).await.map(drop)
+    node.publish(topic(), vec![message(text)], None, deadline).await.map(drop)
 }

@@ -92,7 +92,7 @@ async fn a_raw_stream_returns_a_split_event_before_the_message_that_follows_it_o
         NewMessage { headers: Headers::from_raw(&headers).expect("headers"), ..message(text) }
     };
     let messages = vec![part("ear", "1/2"), part("lier", "2/2"), message("later")];
-    node.publish_messages(topic(), messages, None, deadline()).await.expect("published");
+    node.publish(topic(), messages, None, deadline()).await.expect("published");
 
     let text = read_until(&mut open_at(&node, Encoding::Raw, Start::Earliest), "later").await;
     let data: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("data: ")).collect();
@@ -105,7 +105,7 @@ async fn a_raw_stream_that_is_stopped_reports_one_error_unless_it_has_sent_the_f
     let mut unfinished = open(&node, Encoding::Raw).await;
     let mut finished = open(&node, Encoding::Raw).await;
     let last = message("last").closing_topic();
-    node.publish_messages(topic(), vec![last], None, deadline()).await.expect("published");
+    node.publish(topic(), vec![last], None, deadline()).await.expect("published");
     read_until(&mut finished, "last").await;
 
     let error = unfinished.final_chunk(&Cut::Stopping).expect("an event");

@@ -26,7 +26,7 @@ fn fuzz_entries() {
         if let Ok(entry) = Entry::decode(input) {
             let mut machine = Machine::new();
             let index = machine.applied();
-            machine.apply_entry(index, entry, &mut Vec::new());
+            machine.apply(index, entry, &mut Vec::new());
         }
     });
 }

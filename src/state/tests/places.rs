@@ -26,7 +26,7 @@ fn join(node: u64, joined: impl IntoIterator<Item = PresenceEntry>) -> Command {
 }
 
 fn apply(machine: &mut Machine, commands: impl IntoIterator<Item = Command>) {
-    let outcomes = machine.apply_entry(LogIndex::new(1), entry_at(0, commands.into_iter().collect()), &mut Vec::new());
+    let outcomes = machine.apply(LogIndex::new(1), entry_at(0, commands.into_iter().collect()), &mut Vec::new());
     assert!(outcomes.iter().all(Result::is_ok));
 }
 

@@ -61,7 +61,7 @@ impl Replica {
         let mut events = Vec::new();
         let index = LogIndex::new(at as u64 + 1);
         let entry = Entry::decode(&self.log[at]).expect("an encoded entry can be decoded");
-        let outcomes = self.machine.apply_entry(index, entry, &mut events);
+        let outcomes = self.machine.apply(index, entry, &mut events);
         (outcomes, events)
     }
 

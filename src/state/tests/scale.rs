@@ -35,8 +35,7 @@ fn publish(topic: &str, key: Option<&str>) -> Command {
 }
 
 fn apply(machine: &mut Machine, millis: u64, commands: impl IntoIterator<Item = Command>) {
-    let outcomes =
-        machine.apply_entry(LogIndex::new(1), entry_at(millis, commands.into_iter().collect()), &mut Vec::new());
+    let outcomes = machine.apply(LogIndex::new(1), entry_at(millis, commands.into_iter().collect()), &mut Vec::new());
     assert!(outcomes.iter().all(Result::is_ok));
 }
 

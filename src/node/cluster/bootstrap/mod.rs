@@ -92,7 +92,7 @@ struct State {
 
 impl Bootstrap {
     /// Creates the protocol's state. The node doesn't respond to other nodes yet.
-    pub(crate) fn of(settings: &NodeSettings) -> Self {
+    pub(crate) fn new(settings: &NodeSettings) -> Self {
         let inner = Inner {
             member: settings.member.clone(),
             instance: *Uuid::new_v4().as_bytes(),
