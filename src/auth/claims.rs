@@ -163,7 +163,7 @@ impl Claims {
         Ok(Credential {
             rights,
             data: self.repl.data(),
-            bearer: TokenIdentity {
+            identity: TokenIdentity {
                 subject: self.sub,
                 token: self.jti,
                 issued_at: self.iat.and_then(|NumericDate(iat)| issue_time(iat, rules.life_max, now)),

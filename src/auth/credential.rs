@@ -6,7 +6,7 @@ use crate::domain::{KeyScope, MemberData, Pattern, Timestamp, TokenIdentity, Tok
 /// The sender of a request, and what they may do.
 #[derive(Debug, Default)]
 pub(crate) struct Credential {
-    pub(crate) bearer: TokenIdentity,
+    pub(crate) identity: TokenIdentity,
     /// When the token, ticket or session expires. `None` for anonymous clients.
     pub(crate) expires_at: Option<Timestamp>,
     pub(crate) rights: Rights,
@@ -35,15 +35,20 @@ impl Credential {
     }
 
     /// The holder of a ticket, or anyone else who has only the given rights.
-    pub(crate) fn new(bearer: TokenIdentity, expires_at: Timestamp, rights: Rights, data: Option<MemberData>) -> Self {
-        let is_personal = bearer.subject.is_some();
-        Self { bearer, expires_at: Some(expires_at), rights, data, is_personal, ..Self::default() }
+    pub(crate) fn new(
+        identity: TokenIdentity,
+        expires_at: Timestamp,
+        rights: Rights,
+        data: Option<MemberData>,
+    ) -> Self {
+        let is_personal = identity.subject.is_some();
+        Self { identity, expires_at: Some(expires_at), rights, data, is_personal, ..Self::default() }
     }
 
     /// Whether both credentials allow the same requests, as long as they are valid.
     pub(crate) fn has_same_permissions(&self, other: &Self) -> bool {
         self.rights == other.rights
-            && self.bearer.subject == other.bearer.subject
+            && self.identity.subject == other.identity.subject
             && self.is_service == other.is_service
             && self.may_lift == other.may_lift
             && self.inbox_right_index == other.inbox_right_index
@@ -103,7 +108,7 @@ impl Credential {
     pub(crate) fn key_scope(&self, inbox: &TopicName) -> KeyScope {
         let is_general = |right: &Pattern| right.matches(inbox) && right.literal_prefix().is_empty();
         let is_backend = self.is_service || self.explicit_publish_rights().any(is_general);
-        match self.bearer.subject.as_deref() {
+        match self.identity.subject.as_deref() {
             Some(subject) if !is_backend => KeyScope::of_subject(subject),
             _ => KeyScope::of_rights(self.explicit_publish_rights().map(Pattern::as_str)),
         }

@@ -72,7 +72,7 @@ mod tests {
             Ok(Some(credential)) => {
                 let left = credential.expires_at.expect("it expires").since(now).as_secs();
                 let topics: Vec<_> = credential.rights.subscribe.iter().map(|pattern| pattern.as_str()).collect();
-                format!("{} {left} {topics:?}", credential.bearer.subject.as_deref().unwrap_or("-"))
+                format!("{} {left} {topics:?}", credential.identity.subject.as_deref().unwrap_or("-"))
             }
             Err(error) => error.to_string(),
         }

@@ -274,7 +274,7 @@ impl TokenVerifier {
         }
         let mut credential = accepted?;
 
-        let omissions = match credential.bearer.subject.as_deref() {
+        let omissions = match credential.identity.subject.as_deref() {
             _ if raw.contains("repl") => self.rules.user_templates.omit_all(&OmissionReason::OwnRights),
             None => self.rules.user_templates.omit_all(&OmissionReason::NoUser),
             // The issuer may have signed the token for another application.
@@ -311,7 +311,7 @@ impl TokenVerifier {
     pub(crate) fn signed_subject(&self, token: &str) -> Option<String> {
         let cached_keys = self.keys_for(token).ok()?;
         if let Some(cached) = cached_keys.verified.get(Fingerprint::of(token)) {
-            return cached.bearer.subject.clone();
+            return cached.identity.subject.clone();
         }
 
         let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;

@@ -92,11 +92,11 @@ pub struct BrokerOptions {
     /// The flush timeout: how long a message waits for subscribers that are still writing the last batch. A longer
     /// timeout gives popular topics larger batches, but a connection that stalls delays the other subscribers once by
     /// this time.
-    pub round_max: Duration,
+    pub flush_timeout: Duration,
     /// How long the broker waits to collect a larger batch, as a multiple of the time that subscribers took to write
-    /// the last batch. The delay is skipped if it would exceed [`Self::round_max`]. A write costs nearly the same for
+    /// the last batch. The delay is skipped if it would exceed [`Self::flush_timeout`]. A write costs nearly the same for
     /// one event as for a hundred, so with a hundred subscribers and thousands of messages a second it pays to wait.
-    pub rest_per_round: u32,
+    pub delay_factor: u32,
     /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to
     /// nothing.
     pub batch_bytes_max: usize,
@@ -111,8 +111,8 @@ pub struct BrokerOptions {
 impl Default for BrokerOptions {
     fn default() -> Self {
         Self {
-            round_max: Duration::from_millis(8),
-            rest_per_round: 3,
+            flush_timeout: Duration::from_millis(8),
+            delay_factor: 3,
             batch_bytes_max: 64 * 1024,
             ring_bytes_max: 256 * 1024,
             budget_bytes_max: 64 * 1024 * 1024,

@@ -89,7 +89,7 @@ impl Producer {
             if let Some(flush_round) = log.flush(&mut wakers) {
                 // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
                 // long.
-                let flush_timeout = self.inner.shared.options.round_max;
+                let flush_timeout = self.inner.shared.options.flush_timeout;
                 self.send(FlushTimerJob::FlushAfter { log, flush_round, delay: flush_timeout });
             }
         }

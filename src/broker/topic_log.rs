@@ -155,7 +155,7 @@ impl TopicLog {
 
     /// Flushes the pending events to the subscribers, or defers that until they are ready for more. The first deferral
     /// since the last flush returns the current round's number. The caller must then schedule [`Self::force_flush`]
-    /// with it after [`BrokerOptions::round_max`].
+    /// with it after [`BrokerOptions::flush_timeout`].
     pub(super) fn flush(self: &Arc<Self>, wakers: &mut Vec<Waker>) -> Option<u64> {
         self.update_state(|state, shared| {
             if !state.ring.has_pending() {
@@ -453,7 +453,7 @@ impl State {
 
     /// How long to delay the next flush to collect a larger batch, or `None` if a delay isn't worthwhile.
     fn next_coalescing_delay(&self, options: &BrokerOptions) -> Option<Duration> {
-        let BrokerOptions { rest_per_round: delay_factor, round_max: flush_timeout, .. } = *options;
+        let BrokerOptions { delay_factor, flush_timeout, .. } = *options;
         let coalescing_delay = self.last_flush_at?.elapsed() * delay_factor;
         let is_worthwhile = self.ring.pending_frames() >= COALESCING_FRAMES_MIN
             && (COALESCING_DELAY_MIN..=flush_timeout).contains(&coalescing_delay);

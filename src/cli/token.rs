@@ -239,7 +239,7 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
 }
 
 fn document(credential: &Credential, omissions: &[Omission]) -> Value {
-    let Credential { bearer: identity, expires_at, rights, data, .. } = credential;
+    let Credential { identity, expires_at, rights, data, .. } = credential;
     // `ticket` is only set for a stream ticket.
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
@@ -270,7 +270,7 @@ fn document(credential: &Credential, omissions: &[Omission]) -> Value {
 }
 
 fn describe(credential: &Credential, omissions: &[Omission]) -> String {
-    let Credential { bearer: identity, expires_at, rights, data, .. } = credential;
+    let Credential { identity, expires_at, rights, data, .. } = credential;
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
 
     let mut text = "accepted\n".to_owned();

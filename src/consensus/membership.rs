@@ -61,10 +61,10 @@ impl Consensus {
             return JoinReply::NotLeader { leader: None };
         }
 
-        let allocate_id = Command::AllotNode.encode();
+        let allocate_id = Command::AllocateNodeId.encode();
         match self.propose(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {
-                Some(Ok(Reply::NodeAllotted(node))) => {
+                Some(Ok(Reply::NodeIdAllocated(node))) => {
                     info!(node = node.get(), "allocated a node id");
                     JoinReply::Accepted { cluster: *self.inner.cluster.as_bytes(), node: *node }
                 }
@@ -286,7 +286,7 @@ pub(super) async fn find_duplicate_process(peers: &Peers, node: NodeId, before: 
     let before = peers.connect(before, Some(node), Channel::Status);
     let peer = before.ask(&Identify, DUPLICATE_PROBE_TIMEOUT).await.ok()?;
     // If the process at the old address advertises the new address, both addresses lead to the same process.
-    (peer != now).then_some(Expelled::Doubled { address: peer })
+    (peer != now).then_some(Expelled::DuplicateId { address: peer })
 }
 
 /// Whether a learner has moved to an address at which another member is still listed. The move must wait until that

@@ -206,17 +206,7 @@ impl Consensus {
         initial_members: Option<BTreeMap<NodeId, ClusterNode>>,
         tasks: &Supervisor,
     ) -> Result<Self, StartError> {
-        let Options {
-            cluster,
-            node,
-            member,
-            peers,
-            timing,
-            key_window: dedup_window,
-            quotas,
-            checkpoint,
-            incoming_dir,
-        } = options;
+        let Options { cluster, node, member, peers, timing, dedup_window, quotas, checkpoint, incoming_dir } = options;
 
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
         let Recovered { log, store, machine, checkpoint_meta } = recovered;

@@ -47,7 +47,7 @@ pub struct Options {
     pub peers: Peers,
     pub timing: Timing,
     /// The deduplication window: how long idempotency keys are remembered, if this node is the leader.
-    pub key_window: DedupWindow,
+    pub dedup_window: DedupWindow,
     /// Size limits of the replicated state, if this node is the leader.
     pub quotas: Quotas,
     pub checkpoint: CheckpointOptions,

@@ -55,7 +55,7 @@ pub(super) async fn start_first_node_on(
         member: ClusterNode::default(),
         peers,
         timing,
-        key_window: DedupWindow::default(),
+        dedup_window: DedupWindow::default(),
         quotas: Quotas::default(),
         checkpoint: CheckpointOptions::default(),
         incoming_dir,

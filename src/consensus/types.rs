@@ -88,7 +88,7 @@ pub(crate) enum NodeKind {
 
 impl NodeKind {
     pub(crate) fn of(node: &ClusterNode) -> Self {
-        if node.is_permanent_learner() { Self::Learner } else { Self::Voter }
+        if node.is_permanent_learner { Self::Learner } else { Self::Voter }
     }
 }
 
@@ -112,19 +112,14 @@ pub struct ClusterNode {
     /// The URL of the node's client listener.
     pub client: String,
     /// Whether the node has joined as a permanent learner, which only an operator can promote to voter.
-    pub reads_along: bool,
+    #[serde(rename = "reads_along")]
+    pub is_permanent_learner: bool,
 }
 
 impl ClusterNode {
     #[must_use]
     pub fn new(peer: String, client: String, is_permanent_learner: bool) -> Self {
-        Self { peer, client, reads_along: is_permanent_learner }
-    }
-
-    /// Whether the node stays a learner unless an operator promotes it.
-    #[must_use]
-    pub fn is_permanent_learner(&self) -> bool {
-        self.reads_along
+        Self { peer, client, is_permanent_learner }
     }
 
     #[must_use]

@@ -57,7 +57,7 @@ impl PollResults {
 impl PollResult {
     /// Whether `response` shows that somebody has signed in or out since this result was requested.
     fn is_contradicted_by(&self, response: &Cached) -> bool {
-        let [before, now] = [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.bearer.subject));
+        let [before, now] = [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.identity.subject));
         response.began >= self.asked && before != now
     }
 }

@@ -125,7 +125,7 @@ pub struct Options {
     /// Rate limit for creating topics and stream tickets.
     pub creation_rates: RateLimiter,
     /// Limit on open streams per client.
-    pub stream_places: StreamLimit,
+    pub stream_limit: StreamLimit,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
     pub replay_bytes_max: u64,
     /// How long a write may take before it returns "outcome unknown".
@@ -143,7 +143,7 @@ impl Default for Options {
             message_bytes_max: 64 * 1024,
             publish_rates: RateLimiter::default(),
             creation_rates: RateLimiter::default(),
-            stream_places: StreamLimit::default(),
+            stream_limit: StreamLimit::default(),
             replay_bytes_max: 256 * 1024 * 1024,
             // This is longer than an election, so that a write during an election usually succeeds.
             write_timeout: Duration::from_secs(5),

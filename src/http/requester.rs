@@ -100,13 +100,13 @@ impl Requester {
     }
 
     fn subscribe_permissions(&self) -> Option<Allowed> {
-        let Credential { bearer, rights, .. } = self.caller.credential()?;
-        (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Allowed::new(&rights.subscribe))
+        let Credential { identity, rights, .. } = self.caller.credential()?;
+        (identity.subject.is_some() && identity.ticket.is_none()).then(|| Allowed::new(&rights.subscribe))
     }
 
     fn subject(&self) -> Option<&String> {
         let Caller::Authenticated(credential) = &self.caller else { return None };
-        let TokenIdentity { subject, token: token_id, .. } = &credential.bearer;
+        let TokenIdentity { subject, token: token_id, .. } = &credential.identity;
         subject.as_ref().or(token_id.as_ref())
     }
 }

@@ -145,7 +145,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         client: remote.map(|remote| remote.address.ip().to_canonical()),
         is_from_trusted_proxy: remote.is_some_and(|remote| remote.is_proxied),
     };
-    let is_revoked = |user: &Credential| app.node.is_revoked(&user.bearer);
+    let is_revoked = |user: &Credential| app.node.is_revoked(&user.identity);
 
     let kind = RequestKind::of(parts);
     let overload = kind.is_stream().then(|| app.node.overload());

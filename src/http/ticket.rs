@@ -40,7 +40,7 @@ pub(super) async fn look_up_credential(
     let id = TicketId::of(text);
     let found = app.node.ticket(id).await.ok_or_else(retry_later)?;
     let is_expired = found.as_ref().is_some_and(|(_, expires_at)| *expires_at <= Timestamp::now());
-    let subject = found.as_ref().and_then(|(ticket, _)| ticket.bearer.subject.as_deref());
+    let subject = found.as_ref().and_then(|(ticket, _)| ticket.identity.subject.as_deref());
     RefusalAttribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
     let (ticket, expires_at) = match found {
         Some(found) if !is_expired => found,
@@ -54,7 +54,7 @@ pub(super) async fn look_up_credential(
         _ => refuse("This node doesn't have the key of the token that created the ticket"),
     })?;
 
-    let Ticket { bearer: identity, subscribe, presence, data } = ticket;
+    let Ticket { identity, subscribe, presence, data } = ticket;
     let identity = TokenIdentity { ticket: Some(id), ..identity };
     let rights = Rights { subscribe, presence, ..Rights::default() };
     Ok(Arc::new(Credential::new(identity, expires_at, rights, data).signed_with(key)))

@@ -54,7 +54,7 @@ impl DeclaredPolicyWriter {
     }
 
     pub(super) fn finding(&self, cluster: &ClusterState) -> Option<Finding> {
-        self.rollout.lock().finding(cluster, self.settings.move_window)
+        self.rollout.lock().finding(cluster, self.settings.drain_window)
     }
 
     /// Writes each declared policy that the replicated state lacks. Runs forever, unless no policy is declared.

@@ -77,8 +77,8 @@ impl Node {
             let page = page.ok_or(HistoryError::TopicNotFound)?;
 
             // If more messages follow, the next page continues from this page's last message.
-            let next = if page.more { page.slots.last().map(MessageSource::position) } else { None };
-            if let Some(messages) = load(replica, page.slots).await? {
+            let next = if page.more { page.sources.last().map(MessageSource::position) } else { None };
+            if let Some(messages) = load(replica, page.sources).await? {
                 return Ok(HistoryPage { messages, next });
             }
         }

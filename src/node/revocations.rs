@@ -38,7 +38,7 @@ impl Node {
         // A new leader may not have replicated `--max-revocations` yet, against which this write is checked.
         replicate_configured_limits(self.writer()).await;
         let until = self.inner.consensus.clock().to_log_time(until);
-        self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
+        self.write(&Command::Revoke { target, until }, deadline).await.map(|_| ())
     }
 
     /// Revokes a subject's existing tokens, and returns once newly signed tokens would be valid. Tokens are dated in

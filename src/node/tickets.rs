@@ -27,7 +27,7 @@ impl Node {
         replicate_configured_limits(self.writer()).await;
 
         // Convert the ticket's times to cluster time, which may differ from this machine's clock.
-        let ticket = Ticket { bearer: self.with_issue_time_in_cluster_time(&ticket.bearer), ..ticket };
+        let ticket = Ticket { identity: self.with_issue_time_in_cluster_time(&ticket.identity), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
         self.write(&Command::CreateTicket { id, ticket, expires_at }, deadline).await.map(|_| ())
     }

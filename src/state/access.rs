@@ -17,7 +17,7 @@ pub const REVOCATIONS_MAX: u64 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     /// The identity of the token that created this ticket.
-    pub bearer: TokenIdentity,
+    pub identity: TokenIdentity,
     pub subscribe: Vec<Pattern>,
     pub presence: Vec<Pattern>,
     /// Presence data, shown to other users in the member lists of topics.
@@ -28,7 +28,7 @@ impl Ticket {
     /// The subject and the id of the ticket's token. The ticket counts towards the quota of the first of these that is
     /// present.
     fn subject_and_token_id(&self) -> [Option<&str>; 2] {
-        [self.bearer.subject.as_deref(), self.bearer.token.as_deref()]
+        [self.identity.subject.as_deref(), self.identity.token.as_deref()]
     }
 }
 
@@ -113,7 +113,7 @@ impl Machine {
         quotas: Quotas,
     ) -> Outcome {
         // The token may have been revoked since the command was proposed.
-        if self.access.is_revoked(&ticket.bearer) {
+        if self.access.is_revoked(&ticket.identity) {
             return Err(Refusal::Revoked);
         }
 
@@ -150,10 +150,10 @@ impl Machine {
         match &key {
             RevocationTarget::Ticket(ticket) => self.access.tickets.remove(ticket),
             RevocationTarget::Token(id) => {
-                self.access.tickets.remove_named(id, |ticket| ticket.bearer.token.as_ref() == Some(id));
+                self.access.tickets.remove_named(id, |ticket| ticket.identity.token.as_ref() == Some(id));
             }
             RevocationTarget::Subject(subject) => {
-                self.access.tickets.remove_named(subject, |ticket| ticket.bearer.subject.as_ref() == Some(subject));
+                self.access.tickets.remove_named(subject, |ticket| ticket.identity.subject.as_ref() == Some(subject));
             }
         }
 

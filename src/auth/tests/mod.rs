@@ -162,7 +162,7 @@ fn tokens_of_all_algorithms_are_accepted() {
 
     for token in &tokens {
         let credential = all.verify(token, now()).expect("a token");
-        let TokenIdentity { subject, token: token_id, .. } = &credential.bearer;
+        let TokenIdentity { subject, token: token_id, .. } = &credential.identity;
         assert_eq!((subject.as_deref(), token_id.as_deref()), (Some("ada"), Some("t-1")));
         assert_eq!(credential.expires_at, Some(now().plus(Duration::from_secs(60))));
         let topic = TopicName::parse("chat:ada").expect("a name");

@@ -32,11 +32,11 @@ pub(super) fn without_delays() -> BrokerOptions {
 
 /// The delay before a flush is `factor` times as long as subscribers took to write the last batch.
 fn with_coalescing_delay(factor: u32) -> BrokerOptions {
-    BrokerOptions { rest_per_round: factor, ..BrokerOptions::default() }
+    BrokerOptions { delay_factor: factor, ..BrokerOptions::default() }
 }
 
 fn flush_timeout() -> Duration {
-    BrokerOptions::default().round_max
+    BrokerOptions::default().flush_timeout
 }
 
 impl Fixture {

@@ -126,11 +126,8 @@ pub(super) fn how_to_join(cluster: &ClusterBody, flag: Option<&str>) -> (Value, 
 /// Says how many streams each node asks to move.
 pub(super) fn rebalancing(RebalanceBody { nodes }: &RebalanceBody) -> String {
     let line = |RebalancedNode { id, streams }: &RebalancedNode| match streams {
-        Some(0) => String::new(),
-        Some(streams) => format!("node {id} is asking {} to move to other nodes\n", pluralize(*streams, "stream")),
-        None => {
-            format!("node {id} is moving its surplus of streams, if it has any; its release doesn't report how many\n")
-        }
+        0 => String::new(),
+        streams => format!("node {id} is asking {} to move to other nodes\n", pluralize(*streams, "stream")),
     };
     match nodes.iter().map(line).collect::<String>() {
         lines if lines.is_empty() => {

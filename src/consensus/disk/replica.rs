@@ -242,8 +242,8 @@ impl Replica {
                 openraft::EntryPayload::Normal(proposal) => {
                     let entry = Entry::decode(&proposal.0).map_err(io::Error::other)?;
                     for command in &entry.commands {
-                        if let Command::Revoke { whom, .. } = command {
-                            revoked.push(whom.clone());
+                        if let Command::Revoke { target, .. } = command {
+                            revoked.push(target.clone());
                         }
                     }
                     DecodedPayload::Commands(entry)

@@ -138,7 +138,7 @@ fn messages(machine: &Machine, store: &Store, topic: &TopicName) -> Vec<Message>
             row.into_iter().find(|message| message.position == position).expect("it is in its row")
         }
     };
-    page.slots.into_iter().map(fetch).collect()
+    page.sources.into_iter().map(fetch).collect()
 }
 
 fn name(number: usize) -> TopicName {

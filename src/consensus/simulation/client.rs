@@ -105,7 +105,7 @@ pub(super) fn all_commands() -> BTreeSet<String> {
     names! {
         CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishWithWriterSeq PublishItems
         PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissingTopics
-        ClearPresence AllotNode Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
+        ClearPresence AllocateNodeId Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
     }
 }
 

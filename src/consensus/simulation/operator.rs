@@ -85,8 +85,8 @@ pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
         (delivered, newest_position) = (delivered.max(to), replica.read(Machine::position));
         client.require(cursor == Some(delivered), "the webhook's cursor is the highest that was recorded");
 
-        let (outcome, _) = client.apply(Command::AllotNode).await;
-        let Ok(Reply::NodeAllotted(node)) = outcome else { panic!("{outcome:?}") };
+        let (outcome, _) = client.apply(Command::AllocateNodeId).await;
+        let Ok(Reply::NodeIdAllocated(node)) = outcome else { panic!("{outcome:?}") };
         client.require(node > newest_node, "the id of a node is never reused");
         newest_node = node;
         if stop.is_cancelled() {
@@ -107,30 +107,30 @@ pub(super) async fn finish(mut client: Client) -> LogIndex {
         replica.read(|machine| machine.has_ended_and_expired(&name(IDLE))),
         "an idle topic ends, and then expires",
     );
-    let Ok(Reply::Marked { entry }) = outcome else { panic!("{outcome:?}") };
+    let Ok(Reply::DigestRecorded { entry }) = outcome else { panic!("{outcome:?}") };
     entry
 }
 
 /// Each round has a token of its own, so that no late attempt of an earlier one disturbs it.
 async fn grant_and_revoke(client: &mut Client, round: u32) {
     let text = round.to_string();
-    let bearer = TokenIdentity { subject: Some(text.clone()), token: Some(text.clone()), ..TokenIdentity::default() };
+    let identity = TokenIdentity { subject: Some(text.clone()), token: Some(text.clone()), ..TokenIdentity::default() };
     let [id, other_id] = ["revoked", "expiring"].map(|purpose| TicketId::of(&format!("{purpose} {round}")));
-    let whom = if client.rng.bool() { RevocationTarget::Subject(text) } else { RevocationTarget::Token(text) };
+    let target = if client.rng.bool() { RevocationTarget::Subject(text) } else { RevocationTarget::Token(text) };
     let (soon, late) = (client.net.now().plus(3 * SECOND), client.net.now().plus(3_600 * SECOND));
-    let grant = |id, bearer, expires_at| {
-        let ticket = Ticket { bearer, subscribe: Vec::new(), presence: Vec::new(), data: None };
+    let grant = |id, identity, expires_at| {
+        let ticket = Ticket { identity, subscribe: Vec::new(), presence: Vec::new(), data: None };
         Command::CreateTicket { id, ticket, expires_at }
     };
-    let expiring = Command::Revoke { whom: RevocationTarget::Token(format!("expiring {round}")), until: soon };
-    let commands = [grant(id, bearer.clone(), late), grant(other_id, TokenIdentity::default(), soon), expiring];
+    let expiring = Command::Revoke { target: RevocationTarget::Token(format!("expiring {round}")), until: soon };
+    let commands = [grant(id, identity.clone(), late), grant(other_id, TokenIdentity::default(), soon), expiring];
     client.apply_all(commands).await;
-    client.apply_all([Command::Revoke { whom: whom.clone(), until: late }]).await;
-    let (outcome, replica) = client.apply(grant(id, bearer, late)).await;
+    client.apply_all([Command::Revoke { target: target.clone(), until: late }]).await;
+    let (outcome, replica) = client.apply(grant(id, identity, late)).await;
     let is_locked_out = outcome == Err(Refusal::Revoked) && replica.read(|machine| machine.ticket(id).is_none());
     client.require(is_locked_out, "a revoked token loses its tickets, and gets no new ones");
     if client.rng.bool() || round == 0 {
-        client.apply_all([Command::LiftRevocation(whom)]).await;
+        client.apply_all([Command::LiftRevocation(target)]).await;
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
         MessageSource::Memory(message) => message,
         MessageSource::Stored { .. } => unreachable!("there are no checkpoints"),
     };
-    let sources = page.slots;
+    let sources = page.sources;
     sources
         .into_iter()
         .map(in_memory)

@@ -251,7 +251,7 @@ pub enum Expelled {
         "another process runs as this node, at {address}. Was its data directory copied? Stop that one, or start this one \
          with an empty data directory, so that it joins under a new id"
     )]
-    Doubled { address: String },
+    DuplicateId { address: String },
     /// The node can't read the cluster's data format.
     #[error("this node is too old to join a cluster with data format {format}: upgrade it to repl {release} or later")]
     TooOld { format: u8, release: String },

@@ -84,8 +84,8 @@ impl FromRequestParts<Arc<App>> for AuthenticatedIdentity {
                 Err(caller.denial_problem("This isn't allowed"))
             }
             Caller::Authenticated(credential) => {
-                let Credential { bearer, expires_at, .. } = &*credential;
-                Ok(Self { identity: bearer.clone(), expires_at: expires_at.unwrap_or(Timestamp::MAX) })
+                let Credential { identity, expires_at, .. } = &*credential;
+                Ok(Self { identity: identity.clone(), expires_at: expires_at.unwrap_or(Timestamp::MAX) })
             }
         }
     }

@@ -138,7 +138,7 @@ impl Caller {
         let Some(newest) = valid.iter().max_by_key(|credential| credential.expires_at) else {
             let may_use_session = !rejections.iter().any(|rejection| rejection.rules_out_session(verifier));
             if may_use_session && let Some(user) = session::user(app, parts).await? {
-                check_revocation(app, parts, &user.bearer).map_err(|revoked| revoked.reject(app))?;
+                check_revocation(app, parts, &user.identity).map_err(|revoked| revoked.reject(app))?;
                 return Ok(Self::Authenticated(user));
             }
             // If a token failed only because its key is still being fetched, report that error, since a retry may
@@ -150,12 +150,12 @@ impl Caller {
             };
         };
 
-        let mut users = valid.iter().map(|credential| &credential.bearer.subject).chain(&rejected_users);
-        if users.any(|user| *user != newest.bearer.subject) {
+        let mut users = valid.iter().map(|credential| &credential.identity.subject).chain(&rejected_users);
+        if users.any(|user| *user != newest.identity.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::new(ErrorCode::InvalidToken, detail));
         }
-        RefusalAttribution::set(parts, newest.bearer.subject.as_deref(), None);
+        RefusalAttribution::set(parts, newest.identity.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
@@ -179,7 +179,7 @@ impl Caller {
     pub(super) fn record_topic_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
             let reason = RefusalReason::Forbidden(Name::Topic(topic));
-            RefusalAttribution::set(parts, credential.bearer.subject.as_deref(), Some(reason));
+            RefusalAttribution::set(parts, credential.identity.subject.as_deref(), Some(reason));
         }
     }
 
@@ -282,7 +282,7 @@ impl Caller {
 
     /// Checks that the caller may see a user's presence. Users may always see their own.
     pub(super) fn check_may_see_user(&self, user: &UserId) -> Result<(), Problem> {
-        let is_self = |credential: &Credential| credential.bearer.subject.as_deref() == Some(user.as_str());
+        let is_self = |credential: &Credential| credential.identity.subject.as_deref() == Some(user.as_str());
         let may_see = |credential: &Credential| credential.rights.may_see_user(user) || is_self(credential);
         self.require(may_see, "Seeing this user's presence isn't allowed")
     }
@@ -306,7 +306,7 @@ impl Caller {
             }
             Self::Anonymous(_) | Self::UnusableCookies(..) => Ok(None),
             Self::Authenticated(credential) => {
-                let subject = credential.bearer.subject.as_deref().map(UserId::parse).transpose()?;
+                let subject = credential.identity.subject.as_deref().map(UserId::parse).transpose()?;
                 Ok(subject.map(|user| PresenceUser { user, data: credential.data.clone() }))
             }
         }
@@ -325,8 +325,8 @@ impl Caller {
         match self {
             Self::Unrestricted | Self::Anonymous(_) | Self::UnusableCookies(..) => None,
             Self::Authenticated(credential) => {
-                let identity = credential.bearer.clone();
-                credential.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
+                let identity = credential.identity.clone();
+                credential.expires_at.map(|expires_at| StreamAuth { identity, expires_at })
             }
         }
     }

@@ -25,16 +25,16 @@ pub(super) fn verify_token(
         }
         TokenRejection::Token(refused)
     })?;
-    check_revocation(app, parts, &credential.bearer).map(|()| credential)
+    check_revocation(app, parts, &credential.identity).map(|()| credential)
 }
 
 /// Fails if the credential that a request began with has since expired or been revoked.
 pub(in crate::http) fn recheck_credential(app: &App, parts: &Parts) -> Result<(), Problem> {
     let Some(Caller::Authenticated(credential)) = parts.extensions.get() else { return Ok(()) };
-    let Credential { bearer, expires_at, .. } = &**credential;
+    let Credential { identity, expires_at, .. } = &**credential;
     let checked = match expires_at {
         Some(at) if *at <= Timestamp::now() => Err(TokenRejection::Token(TokenError::Claim(ClaimError::Expired))),
-        Some(_) | None => check_revocation(app, parts, bearer),
+        Some(_) | None => check_revocation(app, parts, identity),
     };
     checked.map_err(|rejection| rejection.reject(app))
 }

@@ -125,5 +125,5 @@ fn to_sse_event(sample: &Sample) -> Bytes {
 }
 
 fn is_expired_or_revoked(auth: &StreamAuth, node: &Node) -> bool {
-    auth.expires_at <= Timestamp::now() || node.is_revoked(&auth.bearer)
+    auth.expires_at <= Timestamp::now() || node.is_revoked(&auth.identity)
 }

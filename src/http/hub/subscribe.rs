@@ -74,7 +74,7 @@ async fn open_stream(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Res
     let filter = StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect());
     let (start, resumed_after) = resolve_start(app, last_event_id(parts, &query), &filter, &requester).await?;
     let auth = grants.as_deref().map(|grants| StreamAuth {
-        bearer: grants.identity.clone(),
+        identity: grants.identity.clone(),
         expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),
     });
     let control_events = query.iter().any(|(name, value)| name == "repl" && value == "events");

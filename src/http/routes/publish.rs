@@ -361,7 +361,7 @@ impl App {
     pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
         let mut scope = None;
         if self.node.stamps_sender(topic) {
-            let subject = caller.credential().and_then(|one| one.bearer.subject.as_deref());
+            let subject = caller.credential().and_then(|one| one.identity.subject.as_deref());
             // Setting the sender doesn't change the fingerprint by which a retry is recognized, because another worker
             // of the same backend may send the retry.
             for message in messages.iter_mut() {

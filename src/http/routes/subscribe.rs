@@ -380,7 +380,7 @@ impl App {
             OpenError::Limit(limit)
         };
 
-        let acquire = |key| self.options.stream_places.acquire(key).ok_or_else(|| refuse(Limit::StreamsPerSubject));
+        let acquire = |key| self.options.stream_limit.acquire(key).ok_or_else(|| refuse(Limit::StreamsPerSubject));
         let subject_permit = requester.limit_key().map(acquire).transpose()?;
 
         let connection = requester.connection.clone();

@@ -77,7 +77,7 @@ pub(crate) async fn create(
     app.check_creation_rate(&requester)?;
     let text = ticket::generate(requester.caller.verification_key().as_ref())?;
     let (presence_data, visible_users) = requester.caller.presence_rights();
-    let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
+    let ticket = Ticket { identity, subscribe, presence: visible_users, data: presence_data };
     let created = app.node.create_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
     created.inspect_err(|error| app.record_limit_refusal(&requester, error))?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))

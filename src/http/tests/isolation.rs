@@ -97,7 +97,7 @@ async fn per_user_limit_errors_name_their_setting_and_service_tokens_are_exempt(
     let limits = || Options {
         creation_rates: RateLimiter::for_creations(1),
         publish_rates: RateLimiter::for_publishes(1),
-        stream_places: StreamLimit::new(1),
+        stream_limit: StreamLimit::new(1),
         ..with_token_rules(TokenRules::default())
     };
     let all = UnsignedToken {

@@ -82,7 +82,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     let (server, mut clients) = subscribed().await;
     let (node, expires_at) = (&server.api.app().node, Timestamp::from_millis(4_000_000_000_000));
     let identity = TokenIdentity { token: Some("stolen".to_owned()), ..TokenIdentity::default() };
-    let subscriber = Subscriber { auth: Some(StreamAuth { bearer: identity, expires_at }), ..Subscriber::default() };
+    let subscriber = Subscriber { auth: Some(StreamAuth { identity, expires_at }), ..Subscriber::default() };
     let selection = Selection::topic(TopicName::parse("t").expect("a name"));
     let request = StreamRequest { subscriber, ..StreamRequest::new(selection, Encoding::Value, Start::Now) };
     let mut stream = node.open_stream(request).expect("a stream");

@@ -169,8 +169,7 @@ async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
 
 #[tokio::test]
 async fn a_client_with_too_many_streams_is_told_to_reconnect_later() {
-    // `stream_places`: the limit on open streams per client.
-    let api = Api::with(Options { stream_places: StreamLimit::new(2), ..Options::default() }).await;
+    let api = Api::with(Options { stream_limit: StreamLimit::new(2), ..Options::default() }).await;
     let open_from = async |address: [u8; 4]| {
         let mut request = request(Method::GET, "/sse?topic=t", "");
         request.extensions_mut().insert(remote(address));
@@ -338,7 +337,7 @@ async fn a_stream_that_starts_at_the_current_cursor_gets_only_later_messages() {
 async fn a_node_that_lags_behind_a_cursor_never_sends_an_earlier_id() {
     let node = app(Options::default()).await.node;
     let ahead = Cursor { position: Position::new(50), ..node.cursor() };
-    let expired_token = StreamAuth { bearer: TokenIdentity::default(), expires_at: Timestamp::from_millis(0) };
+    let expired_token = StreamAuth { identity: TokenIdentity::default(), expires_at: Timestamp::from_millis(0) };
     let subscriber = Subscriber { auth: Some(expired_token), ..Subscriber::default() };
     let request =
         StreamRequest { subscriber, ..StreamRequest::new(Selection::default(), Encoding::Value, Start::Cursor(ahead)) };

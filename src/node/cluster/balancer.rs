@@ -31,14 +31,14 @@ impl Balancer {
         self.migrations.begin(
             nodes,
             MigrationScope::Surplus { count, max_generation: None },
-            self.settings.move_window,
+            self.settings.drain_window,
         );
         count
     }
 
     /// Sends streams to each ephemeral node that becomes ready. Never completes.
     pub(in crate::node) async fn rebalance_to_new_nodes(self: Arc<Self>) {
-        let window = self.settings.move_window;
+        let window = self.settings.drain_window;
         let mut rebalancer = Rebalancer::default();
         let mut max_generation = None;
         loop {
@@ -73,7 +73,7 @@ impl Balancer {
     /// Limits the rate at which streams move to other nodes, so that those nodes aren't overloaded. Never completes.
     pub(in crate::node) async fn pace_migrations(self: Arc<Self>) {
         self.migrations
-            .notify_pending_groups(self.settings.move_window_max, |migration| self.can_targets_take_streams(migration))
+            .notify_pending_groups(self.settings.drain_window_max, |migration| self.can_targets_take_streams(migration))
             .await;
     }
 

@@ -94,7 +94,7 @@ impl Node {
             return;
         }
 
-        let window = self.inner.settings.move_window;
+        let window = self.inner.settings.drain_window;
         let migrations = &self.inner.migrations;
         migrations.begin(nodes, MigrationScope::All, window);
         // Wait for the streams to move to other nodes. Any that remain after the wait are closed when the server stops.

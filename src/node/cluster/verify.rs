@@ -74,7 +74,7 @@ impl Verifier<'_> {
     /// The log entry that makes the nodes record their digests was not acknowledged; see [`WriteError`].
     pub(crate) async fn compare_nodes(&self, deadline: Instant) -> Result<Verification, WriteError> {
         let entry = match self.writer.write(&Command::RecordDigest, deadline).await? {
-            Reply::Marked { entry } => entry,
+            Reply::DigestRecorded { entry } => entry,
             reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
         };
 

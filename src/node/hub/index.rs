@@ -118,7 +118,7 @@ impl Node {
             };
 
             let oldest = read(Position::ZERO, PageLimit { messages: 1, ..INDEXING_PAGE_LIMIT })
-                .slots
+                .sources
                 .first()
                 .map_or(newest.next(), MessageSource::position);
             while let Some(evicted) = positions.front().copied().filter(|position| *position < oldest) {
@@ -131,12 +131,12 @@ impl Node {
             let mut after = index.indexed_up_to.max(positions.back().copied().unwrap_or_default());
             while after < newest {
                 let page = read(after, INDEXING_PAGE_LIMIT);
-                let end = if page.more { page.slots.last().map_or(newest, MessageSource::position) } else { newest };
-                let loaded = match history::load(replica, page.slots).await {
+                let end = if page.more { page.sources.last().map_or(newest, MessageSource::position) } else { newest };
+                let loaded = match history::load(replica, page.sources).await {
                     // A single node can't repair damaged updates, so they are left out of the index. Streams report
                     // them as a gap.
                     Err(error) if error.is_damage() && self.is_only_node() => {
-                        history::load_up_to_damage(replica, read(after, INDEXING_PAGE_LIMIT).slots).await?
+                        history::load_up_to_damage(replica, read(after, INDEXING_PAGE_LIMIT).sources).await?
                     }
                     loaded => loaded?.map(|messages| (messages, None)),
                 };

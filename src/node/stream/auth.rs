@@ -14,7 +14,7 @@ use crate::node::Node;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamAuth {
     /// The identity of the credential. The stream also ends when the credential is revoked.
-    pub bearer: TokenIdentity,
+    pub identity: TokenIdentity,
     pub expires_at: Timestamp,
 }
 
@@ -36,11 +36,7 @@ pub(super) struct AuthCheck {
 }
 
 impl ActiveAuth {
-    pub(super) fn new(
-        node: &Node,
-        StreamAuth { bearer: identity, expires_at }: StreamAuth,
-        key: Option<TokenKey>,
-    ) -> Self {
+    pub(super) fn new(node: &Node, StreamAuth { identity, expires_at }: StreamAuth, key: Option<TokenKey>) -> Self {
         let revocations = node.inner.consensus.replica().watch_revocations(&identity);
         Self { identity, key, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
     }

@@ -200,7 +200,7 @@ impl Node {
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
-        let subject = || UserId::parse(auth.as_ref()?.bearer.subject.as_ref()?).ok();
+        let subject = || UserId::parse(auth.as_ref()?.identity.subject.as_ref()?).ok();
         let metadata = StreamMetadata {
             address,
             user: presence_user.as_ref().map(|presence_user| presence_user.user.clone()).or_else(subject),
@@ -209,7 +209,7 @@ impl Node {
         };
         let registration = self.inner.streams.register(metadata, allowed, from);
 
-        let issued_at = auth.as_ref().and_then(|auth| auth.bearer.issued_at);
+        let issued_at = auth.as_ref().and_then(|auth| auth.identity.issued_at);
         let presence = presence_user.map(|user| Box::new(self.join_topics(user, issued_at, &selection)));
         let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
         let recheck = if presence.is_some() {

@@ -208,7 +208,7 @@ mod tests {
         let joined = vec![PresenceEntry { topic: room(), user: user(id), data: None }];
         let entry = Entry {
             time: Timestamp::from_millis(millis),
-            key_window: DedupWindow::default(),
+            dedup_window: DedupWindow::default(),
             quotas: Quotas::default(),
             commands: vec![Command::JoinMissingTopics { node: NodeId::new(1), joined }],
         };

@@ -175,7 +175,7 @@ async fn a_follower_that_applies_no_more_entries_still_repeats_a_lost_revocation
     follower.inner.drain.applying_stopped.cancel();
 
     let token = RevocationTarget::Token("stolen".to_owned());
-    let revoke = Command::Revoke { whom: token.clone(), until: Timestamp::now().plus(10 * WAIT_TIMEOUT) };
+    let revoke = Command::Revoke { target: token.clone(), until: Timestamp::now().plus(10 * WAIT_TIMEOUT) };
     follower.write(&revoke, deadline()).await.expect("acknowledged");
     assert!(!link.loses_next_write.load(Ordering::Relaxed) && leader.revocation(&token).is_some());
 }

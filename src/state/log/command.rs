@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// Revokes a token, a ticket, or all tokens that were issued to a subject so far.
     Revoke {
         /// The token, subject or ticket to revoke.
-        whom: RevocationTarget,
+        target: RevocationTarget,
         /// When the revocation can be deleted, because all credentials that it revokes have expired by then.
         until: Timestamp,
     },
@@ -104,7 +104,7 @@ pub(crate) enum Command {
     },
 
     /// Allocates the id of a new node.
-    AllotNode,
+    AllocateNodeId,
     /// Does nothing itself, but its entry carries a new timestamp, so that old messages expire.
     Tick,
     /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
@@ -134,7 +134,7 @@ impl Command {
                 .all(|message| message.key.is_some()),
             // Revoking a subject invalidates all tokens issued until then, so a retry would also revoke those issued
             // between the attempts.
-            Self::Revoke { whom, .. } => !matches!(whom, RevocationTarget::Subject(_)),
+            Self::Revoke { target, .. } => !matches!(target, RevocationTarget::Subject(_)),
             Self::CreateTopic { .. }
             | Self::PublishOutboxBatch { .. }
             | Self::AdvanceWebhookCursor { .. }
@@ -150,7 +150,7 @@ impl Command {
             | Self::DeletePolicy { .. }
             | Self::LiftRevocation(_)
             | Self::ClearPresence { .. }
-            | Self::AllotNode => false,
+            | Self::AllocateNodeId => false,
             // Instead of retrying these commands, the leader checks again whether they are needed.
             Self::Upgrade(_) | Self::EvictIdempotencyKeys { .. } | Self::SetLimits(_) => false,
         }

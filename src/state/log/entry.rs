@@ -15,7 +15,7 @@ pub(crate) struct Entry {
     /// The leader's clock. The state machine's clock advances to it, unless a previous leader's clock was ahead.
     pub(crate) time: Timestamp,
     /// How long idempotency keys are remembered.
-    pub(crate) key_window: DedupWindow,
+    pub(crate) dedup_window: DedupWindow,
     pub(crate) quotas: Quotas,
     pub(crate) commands: Vec<Command>,
 }
@@ -52,7 +52,7 @@ impl Entry {
     #[cfg(test)]
     pub(crate) fn encode(&self) -> Bytes {
         let commands: Vec<EncodedCommand> = self.commands.iter().map(Command::encode).collect();
-        Self::join(self.time, self.key_window, self.quotas, &commands)
+        Self::join(self.time, self.dedup_window, self.quotas, &commands)
     }
 
     /// # Errors
@@ -69,7 +69,7 @@ impl Entry {
         }
 
         codec::expect_end(rest)?;
-        Ok(Self { time, key_window: dedup_window, quotas, commands })
+        Ok(Self { time, dedup_window, quotas, commands })
     }
 }
 

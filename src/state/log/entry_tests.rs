@@ -18,7 +18,7 @@ fn entry() -> Entry {
     let message = NewMessage::new(value, Headers::default(), None, Some(key));
     Entry {
         time: Timestamp::from_millis(1_000),
-        key_window: DedupWindow { max_age_ms: 600_000, max_keys: 7 },
+        dedup_window: DedupWindow { max_age_ms: 600_000, max_keys: 7 },
         quotas: Quotas { topics: 5, subject_tickets: 3 },
         commands: vec![
             Command::CreateTopic {
@@ -27,20 +27,23 @@ fn entry() -> Entry {
                 default: DefaultSettings::default(),
             },
             Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
-            Command::AllotNode,
+            Command::AllocateNodeId,
             Command::Tick,
             Command::RecordDigest,
             Command::CreateTicket {
                 id: TicketId::of("t"),
                 ticket: Ticket {
-                    bearer: TokenIdentity::default(),
+                    identity: TokenIdentity::default(),
                     subscribe: vec![Pattern::parse("news:*").expect("a pattern")],
                     presence: Vec::new(),
                     data: None,
                 },
                 expires_at: Timestamp::from_millis(9_000),
             },
-            Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9_000) },
+            Command::Revoke {
+                target: RevocationTarget::Subject("eve".to_owned()),
+                until: Timestamp::from_millis(9_000),
+            },
             Command::UpdatePresence {
                 node: NodeId::new(2),
                 joined: vec![PresenceEntry { topic: topic.clone(), user: user.clone(), data: Some(data) }],
@@ -62,7 +65,7 @@ fn a_log_entry_round_trips_through_encode_and_decode() {
 
 #[test]
 fn an_entry_built_from_pre_encoded_commands_has_the_same_bytes_as_one_encoded_directly() {
-    let Entry { time, key_window: dedup_window, quotas, commands } = entry();
+    let Entry { time, dedup_window, quotas, commands } = entry();
     let forwarded: Vec<EncodedCommand> = commands
         .iter()
         .map(|command| EncodedCommand::parse(command.encode().as_bytes().clone()).expect("a command"))

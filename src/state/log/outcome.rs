@@ -26,11 +26,11 @@ pub(crate) enum Reply {
     /// The result for each message, in order.
     Published(Vec<Published>),
     /// The id that was allocated for a new node.
-    NodeAllotted(NodeId),
+    NodeIdAllocated(NodeId),
     /// The command has nothing to report.
     Done,
     /// A [digest of the state](crate::state::Machine::digest_checkpoint) was recorded, so that nodes can be compared.
-    Marked {
+    DigestRecorded {
         entry: LogIndex,
     },
     /// The ticket is valid on each node that has applied this entry.
@@ -40,7 +40,7 @@ pub(crate) enum Reply {
     /// A node's presence was updated.
     PresenceUpdated {
         /// The number of joins that were skipped because a limit on members was reached.
-        passed_over: u64,
+        skipped: u64,
     },
     /// A node's presence was cleared.
     PresenceCleared {

@@ -37,7 +37,7 @@ impl Machine {
 
         self.publish_hub_subscription_changes(&mut changes, window, events);
         self.emit_presence_events(changes, window, events);
-        Ok(Reply::PresenceUpdated { passed_over: skipped })
+        Ok(Reply::PresenceUpdated { skipped })
     }
 
     /// Records that a user reads a topic through a node.

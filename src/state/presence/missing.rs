@@ -99,7 +99,7 @@ impl Machine {
         }
 
         self.emit_presence_events(changes, window, events);
-        Ok(Reply::PresenceUpdated { passed_over: skipped })
+        Ok(Reply::PresenceUpdated { skipped })
     }
 
     /// Transfers the members of missing topics to the topics that were created in `events[first..]`. This runs after

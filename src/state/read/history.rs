@@ -52,7 +52,7 @@ pub struct PageLimit {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// Where to fetch each message from.
-    pub slots: Vec<MessageSource>,
+    pub sources: Vec<MessageSource>,
     /// Whether the page ends because of its limit, and there is more to read.
     pub more: bool,
 }
@@ -115,11 +115,11 @@ impl Machine {
         let mut bytes = 0;
         for (topic, meta) in messages {
             bytes += meta.size_bytes();
-            if !page.slots.is_empty() && (page.slots.len() >= limit.messages || bytes > limit.bytes) {
+            if !page.sources.is_empty() && (page.sources.len() >= limit.messages || bytes > limit.bytes) {
                 page.more = true;
                 break;
             }
-            page.slots.push(self.source(topic, meta));
+            page.sources.push(self.source(topic, meta));
         }
         page
     }

@@ -31,7 +31,7 @@ fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
 /// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the position
 /// of the first message that differs.
 fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>) {
-    let allocate_node_id = Command::AllotNode;
+    let allocate_node_id = Command::AllocateNodeId;
     let mut commands =
         vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), allocate_node_id];
     commands.push(Command::RecordDigest);

@@ -35,7 +35,8 @@ fn fuzz_entries() {
 fn fuzz_commands_and_outcomes() {
     let mut corpus: Vec<_> = commands().iter().map(|command| command.encode().as_bytes().to_vec()).collect();
     corpus.extend(
-        [Ok(Reply::NodeAllotted(NodeId::new(3))), Err(Refusal::TopicsFull)].map(|outcome| encode_unversioned(&outcome)),
+        [Ok(Reply::NodeIdAllocated(NodeId::new(3))), Err(Refusal::TopicsFull)]
+            .map(|outcome| encode_unversioned(&outcome)),
     );
     Target::new("commands and outcomes", corpus).run(|input| {
         let _ = EncodedCommand::parse(input.to_vec().into());

@@ -27,7 +27,7 @@ fn name(name: &str) -> TopicName {
 /// A log entry with the default limits.
 fn entry_at(millis: u64, commands: Vec<Command>) -> Entry {
     let time = Timestamp::from_millis(millis);
-    Entry { time, key_window: DedupWindow::default(), quotas: Quotas::default(), commands }
+    Entry { time, dedup_window: DedupWindow::default(), quotas: Quotas::default(), commands }
 }
 
 /// What a stream finds that opens now.

@@ -1,6 +1,6 @@
 //! Properties that hold for any log and any timing of restarts, checked against a naive model.
 //!
-//! `AllotNode` allocates a node id, and `RecordDigest` takes a digest of the state. A message with `end` is the last of
+//! `AllocateNodeId` allocates a node id, and `RecordDigest` takes a digest of the state. A message with `end` is the last of
 //! its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,7 @@ pub(super) fn entry() -> impl Strategy<Value = Entry> {
     let time = (0..20_000_u64).prop_map(Timestamp::from_millis);
     let quotas = (0..4_u64, 0..3_u64).prop_map(|(topics, subject_tickets)| Quotas { topics, subject_tickets });
     (time, window, quotas, prop::collection::vec(command(), 0..4))
-        .prop_map(|(time, dedup_window, quotas, commands)| Entry { time, key_window: dedup_window, quotas, commands })
+        .prop_map(|(time, dedup_window, quotas, commands)| Entry { time, dedup_window, quotas, commands })
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -90,12 +90,12 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()), 1..6_u64).prop_map(
             |(topic, messages, create, first)| Command::PublishWithWriterSeq { topic, messages, create, first: WriterSeq::new(first) }
         ),
-        1 => Just(Command::AllotNode),
+        1 => Just(Command::AllocateNodeId),
         1 => Just(Command::Tick),
         1 => (identity(), 0..20_000_u64).prop_map(|(identity, until)| Command::CreateTicket {
             id: TicketId::of(identity.subject.as_deref().unwrap_or_default()),
             ticket: Ticket {
-                bearer: identity,
+                identity,
                 subscribe: vec![Pattern::parse("a:*").expect("a pattern")],
                 presence: Vec::new(),
                 data: None,
@@ -103,7 +103,7 @@ fn command() -> impl Strategy<Value = Command> {
             expires_at: Timestamp::from_millis(until),
         }),
         1 => (revocation_target(), 0..20_000_u64).prop_map(|(target, until)| {
-            Command::Revoke { whom: target, until: Timestamp::from_millis(until) }
+            Command::Revoke { target, until: Timestamp::from_millis(until) }
         }),
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
             .prop_map(|(node, joined, left)| Command::UpdatePresence { node, joined, left }),
@@ -290,7 +290,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize, r
     let mut retained: Vec<Arc<Message>> = Vec::new();
     for name in NAMES.map(super::name) {
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
-        let sources = machine.history(&name, range, NO_LIMIT).map(|Page { slots: sources, .. }| sources);
+        let sources = machine.history(&name, range, NO_LIMIT).map(|Page { sources, .. }| sources);
         let info = machine.topic_info(&name);
         assert_eq!(sources.is_some(), model.topics.contains_key(&name));
         assert_eq!(info.is_some(), model.topics.contains_key(&name));
@@ -349,7 +349,7 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
     let check_messages = |wanted, is_wanted: &dyn Fn(&Message) -> bool| {
         let found = scan_history_up_to(machine, selection, wanted, up_to);
         let page = machine.read_refs(&locate_all(machine, found.unread, up_to), NO_LIMIT);
-        let read: Vec<_> = page.slots.iter().map(|source| replica.fetch(source)).collect();
+        let read: Vec<_> = page.sources.iter().map(|source| replica.fetch(source)).collect();
         let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
         assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
         assert!(read.iter().all(|message| message.position > found.start_after), "a stream starts before its messages");
@@ -556,7 +556,7 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
             replica.apply(&entry_at(0, vec![Command::UpdatePresence { node: NodeId::new(1), joined, left: vec![] }]));
         let skipped = outcomes.into_iter().map(|outcome| match outcome {
             // The reply to a presence update.
-            Ok(Reply::PresenceUpdated { passed_over: skipped }) => skipped,
+            Ok(Reply::PresenceUpdated { skipped }) => skipped,
             other => panic!("{other:?}"),
         });
         (skipped.sum::<u64>(), replica.machine.member_count())

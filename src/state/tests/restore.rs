@@ -27,7 +27,7 @@ pub(super) fn commands() -> Vec<Command> {
         create: Some(DefaultSettings { presence: true, ..DefaultSettings::default() }),
     };
     let ticket = Ticket {
-        bearer: TokenIdentity::default(),
+        identity: TokenIdentity::default(),
         subscribe: vec![Pattern::parse("orders").expect("a pattern")],
         presence: Vec::new(),
         data: None,
@@ -40,7 +40,7 @@ pub(super) fn commands() -> Vec<Command> {
         publish("gone"),
         Command::DeleteTopic { name: name("gone") },
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
-        Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
+        Command::Revoke { target: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
         Command::UpdatePresence { node: NodeId::new(1), joined: vec![presence_entry], left: Vec::new() },
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]

@@ -30,7 +30,7 @@ fn replica() -> impl Strategy<Value = Replica> {
             let publish =
                 Command::Publish { topic: name(TOPICS[topic]), messages: (0..count).map(message).collect(), create };
             let mut entry = entry_at(time, vec![publish]);
-            entry.key_window = DedupWindow { max_keys: 9, ..entry.key_window };
+            entry.dedup_window = DedupWindow { max_keys: 9, ..entry.dedup_window };
             replica.apply(&entry);
             if checkpoints {
                 replica.checkpoint();

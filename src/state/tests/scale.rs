@@ -389,7 +389,7 @@ fn a_page_ends_at_its_limit_of_messages_or_bytes_but_is_never_empty() {
     let refs = locate_all(&machine, unread, machine.position());
     let read = |messages, bytes| {
         let page = machine.read_refs(&refs, PageLimit { messages, bytes });
-        (page.slots.iter().map(|source| source.position().get()).collect::<Vec<_>>(), page.more)
+        (page.sources.iter().map(|source| source.position().get()).collect::<Vec<_>>(), page.more)
     };
 
     assert_eq!(read(4, u64::MAX), (vec![1, 2, 3, 4], false));

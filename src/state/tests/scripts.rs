@@ -165,7 +165,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
-            let ticket = Ticket { bearer: args.identity()?, subscribe, presence: Vec::new(), data: None };
+            let ticket = Ticket { identity: args.identity()?, subscribe, presence: Vec::new(), data: None };
             Command::CreateTicket { id, ticket, expires_at: args.time("until")? }
         }
         "revoke" => {
@@ -174,7 +174,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
                 TokenIdentity { subject: Some(subject), .. } => RevocationTarget::Subject(subject),
                 TokenIdentity { ticket, .. } => RevocationTarget::Ticket(ticket.ok_or("nothing to revoke")?),
             };
-            Command::Revoke { whom: target, until: args.time("until")? }
+            Command::Revoke { target, until: args.time("until")? }
         }
         "lift" => Command::LiftRevocation(RevocationTarget::Subject(args.text()?)),
         "update-presence" | "join-missing" => update_presence(name, args)?,
@@ -185,7 +185,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             revocations: args.number("revocations")?,
             subscriptions: args.number("subscriptions")?,
         }),
-        "allocate-node-id" => Command::AllotNode,
+        "allocate-node-id" => Command::AllocateNodeId,
         "upgrade" => Command::Upgrade(FormatVersion::V9),
         "tick" => Command::Tick,
         _ => return Ok(None),
@@ -315,7 +315,7 @@ impl Runner {
         Ok(lines(outcomes.chain(events)))
     }
 
-    fn describe_page(&self, Page { slots: sources, more }: &Page) -> String {
+    fn describe_page(&self, Page { sources, more }: &Page) -> String {
         let sources = sources.iter().map(|source| {
             let place = match source {
                 MessageSource::Memory(_) => "memory",
@@ -458,12 +458,12 @@ fn describe_outcome(outcome: &Outcome) -> String {
         Ok(Reply::Published(published)) => {
             format!("published: {}", published.iter().map(describe_published).collect::<Vec<_>>().join(", "))
         }
-        Ok(Reply::NodeAllotted(node)) => format!("allocated node {node}"),
-        Ok(Reply::Marked { entry }) => format!("state digest recorded at {entry}"),
+        Ok(Reply::NodeIdAllocated(node)) => format!("allocated node {node}"),
+        Ok(Reply::DigestRecorded { entry }) => format!("state digest recorded at {entry}"),
         Ok(Reply::Done) => "done".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),
         Ok(Reply::Revoked) => "revoked".into(),
-        Ok(Reply::PresenceUpdated { passed_over: skipped }) => format!("presence updated, {skipped} skipped"),
+        Ok(Reply::PresenceUpdated { skipped }) => format!("presence updated, {skipped} skipped"),
         Ok(Reply::PresenceCleared { members }) => format!("presence cleared, {members} left"),
         Ok(Reply::PolicySet { is_new }) => if *is_new { "policy created" } else { "policy replaced" }.into(),
         Ok(Reply::PolicyDeleted) => "policy deleted".into(),
