@@ -10,8 +10,7 @@ use super::error::nearest;
 use super::file::{scalar, syntax_error};
 use super::value::{InvalidText, ParseValue, Value, at_most_one};
 use super::{Config, Kind, SETTINGS, Setting, Size, stray};
-use crate::domain::topic_settings::{DeclaredPolicies, POLICIES_MAX, TopicPolicy};
-use crate::domain::{EndPermission, Ending, Expiry, Pattern, TopicName};
+use crate::domain::{DeclaredPolicies, EndPermission, Ending, Expiry, POLICIES_MAX, Pattern, TopicName, TopicPolicy};
 use crate::text::{self, Lookalike};
 
 pub(super) const EXAMPLE: &str = r#"{"room:*" = {auto-create = true, max-age = "7d"}}"#;

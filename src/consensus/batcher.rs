@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
     use crate::domain::LogIndex;
-    use crate::state::log::{Command, Reply};
+    use crate::state::{Command, Reply};
 
     #[tokio::test]
     async fn commands_whose_caller_has_given_up_are_not_sent() {

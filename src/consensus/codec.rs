@@ -5,7 +5,7 @@
 //! ```text
 //! kind u8 · term u64 big-endian · payload
 //! kind 0  blank
-//! kind 1  normal: an encoded `state::log::Entry`, not copied when decoded
+//! kind 1  normal: an encoded `state::Entry`, not copied when decoded
 //! kind 2  membership, postcard
 //! ```
 //!

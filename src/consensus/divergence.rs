@@ -175,7 +175,7 @@ mod tests {
     use crate::consensus::Timing;
     use crate::consensus::testing::start_first_node;
     use crate::domain::NodeId;
-    use crate::state::log::Command;
+    use crate::state::Command;
 
     #[tokio::test]
     async fn log_divergence_is_detected_only_if_an_append_request_conflicts_with_an_applied_entry() {

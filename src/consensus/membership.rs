@@ -26,7 +26,7 @@ use super::types::{Membership, Metrics, NodeKind, Raft, RaftNode, TypeConfig};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
 use crate::rpc::{Channel, Sighting};
-use crate::state::log::{Command, Reply};
+use crate::state::{Command, Reply};
 
 /// The maximum number of voters. More voters would make every publish wait for more disks. Learners scale reads
 /// instead.

@@ -17,8 +17,7 @@ use super::batcher::Batcher;
 use super::types::{Proposal, ProposeError, Proposed, Raft};
 use crate::domain::Timestamp;
 use crate::histogram::DurationHistogram;
-use crate::state::log::Entry;
-use crate::state::{DedupWindow, EncodedCommand, Quotas};
+use crate::state::{DedupWindow, EncodedCommand, Entry, Quotas};
 
 /// The number of entries that may be proposed but not yet applied on a local network. With two, the disk flushes one
 /// while the other is applied. More would only make the batches smaller.

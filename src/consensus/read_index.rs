@@ -32,7 +32,7 @@ mod tests {
     use super::super::{ClusterNode, Timing};
     use super::*;
     use crate::rpc::{Channel, Connection, Request};
-    use crate::state::log::Command;
+    use crate::state::Command;
 
     /// The peer port of node 2, whose responses the test sends.
     struct Follower(mpsc::UnboundedReceiver<(Channel, Request)>);

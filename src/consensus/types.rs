@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::domain::{LogIndex, NodeId};
-use crate::state::log::{Outcome, serialize_outcomes};
+use crate::state::{Outcome, serialize_outcomes};
 
 openraft::declare_raft_types!(
     /// One leader per term, as in the Raft paper, so that a log id is a term and an index.
@@ -29,7 +29,7 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// An encoded [`crate::state::log::Entry`], which consensus never decodes before it is applied.
+/// An encoded [`crate::state::Entry`], which consensus never decodes before it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Bytes);
 

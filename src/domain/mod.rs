@@ -47,7 +47,7 @@ mod timestamp;
 mod token_identity;
 mod token_key;
 mod topic_name;
-pub(crate) mod topic_settings;
+mod topic_settings;
 mod trace_context;
 mod user_id;
 
@@ -75,7 +75,10 @@ pub use timestamp::{Timestamp, TimestampError};
 pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub(crate) use token_key::TokenKey;
 pub use topic_name::{TopicName, TopicNameError};
-pub(crate) use topic_settings::{EndPermission, Ending, EndingChange};
+pub(crate) use topic_settings::{
+    DeclaredPolicies, DefaultSettings, EndPermission, Ending, EndingChange, POLICIES_MAX, SettingsChange, TopicPolicy,
+    TopicSettings,
+};
 pub use topic_settings::{Expiry, Retention, RetentionChange};
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};

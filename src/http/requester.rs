@@ -14,10 +14,9 @@ use super::{App, ErrorCode, Problem, session, webkit};
 use crate::auth::{Credential, Grants, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
-use crate::node::CpuAccount;
 use crate::node::stream::{DeferredSessionCheck, Subscriber};
-use crate::node::write::WriteError;
-use crate::state::log::Refusal;
+use crate::node::{CpuAccount, WriteError};
+use crate::state::Refusal;
 
 /// A [`Caller`], the kind of its request, and where it connects from.
 #[derive(Debug)]

@@ -11,17 +11,15 @@ use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
-use super::policy_drift;
 use super::stream::LEADER_TIMEOUT;
 use super::write::{WriteError, Writer};
-use super::{Node, NodeSettings, Observer};
+use super::{Node, NodeSettings, Observer, policy_drift};
 use crate::consensus::Consensus;
 use crate::control::ClusterState;
 use crate::control::policies::PolicyRollout;
-use crate::domain::Pattern;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
+use crate::domain::{Pattern, SettingsChange, TopicPolicy};
 use crate::health::Finding;
-use crate::state::log::Command;
+use crate::state::Command;
 
 /// How often the policies are compared with the declared ones while the node's startup waits for them.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);

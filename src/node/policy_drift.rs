@@ -7,8 +7,7 @@ use tokio::task::yield_now;
 use tracing::warn;
 
 use crate::consensus::Consensus;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
-use crate::domain::{EndPermission, Expiry, Pattern, TopicName};
+use crate::domain::{EndPermission, Expiry, Pattern, SettingsChange, TopicName, TopicPolicy};
 use crate::state::Search;
 
 /// Bounds the search for a topic that doesn't follow a policy, since it delays the response.

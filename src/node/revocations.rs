@@ -12,8 +12,7 @@ use super::Node;
 use super::housekeeping::replicate_configured_limits;
 use super::write::WriteError;
 use crate::domain::{ClockOffset, RevocationTarget, Timestamp, TokenIdentity};
-use crate::state::log::Command;
-use crate::state::{Machine, Revocation};
+use crate::state::{Command, Machine, Revocation};
 
 /// A subject is revoked this long before the end of a second. Tokens are dated in whole seconds, so new tokens from the
 /// rest of that second are invalid too.

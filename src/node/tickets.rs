@@ -7,8 +7,7 @@ use super::housekeeping::replicate_configured_limits;
 use super::stream::LEADER_TIMEOUT;
 use super::write::WriteError;
 use crate::domain::{TicketId, Timestamp};
-use crate::state::Ticket;
-use crate::state::log::Command;
+use crate::state::{Command, Ticket};
 
 impl Node {
     /// Creates a ticket, which is valid on every node that has applied this write.

@@ -13,8 +13,7 @@ use super::{CpuAccount, Node};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{Ending, NodeId, TopicName};
 use crate::rpc::Channel;
-use crate::state::Search;
-use crate::state::topics::TopicInfo;
+use crate::state::{Search, TopicInfo};
 
 /// Timeout for a node to report its stream count.
 const STREAM_COUNT_TIMEOUT: Duration = Duration::from_secs(1);

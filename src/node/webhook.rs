@@ -14,8 +14,7 @@ use super::write::WriteError;
 use super::{AdminCommandError, CpuAccount, Node};
 use crate::domain::{Cursor, NodeId, Position, Selection, Timestamp, TopicName};
 use crate::rpc::Channel;
-use crate::state::log::Command;
-use crate::state::{HistoryScan, Machine, Missed, WantedMessages};
+use crate::state::{Command, HistoryScan, Machine, Missed, WantedMessages};
 
 /// How long to wait for the leader's response.
 const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,8 +16,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::domain::{Position, Selection, TopicName};
-use crate::node::write::WriteError;
-use crate::node::{BufferedOutboxRows, Node};
+use crate::node::{BufferedOutboxRows, Node, WriteError};
 use crate::state::BatchItem;
 use crate::webhook::{Reading, keeps_a_request};
 

@@ -62,8 +62,7 @@ pub(crate) use self::schema::{Roles, handover, schema};
 use self::target::{Target, TargetError};
 use crate::config::TableName;
 use crate::domain::{Pattern, Selection, TopicName};
-use crate::node::Node;
-use crate::node::write::WriteError;
+use crate::node::{Node, WriteError};
 use crate::text::Input;
 use crate::webhook::Reading;
 

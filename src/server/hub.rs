@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::keys::{Keys, KeysError};
 use crate::auth::{HubPolicy, Rights, TokenRules, TokenVerifier};
 use crate::config::{AudienceUrl, Config};
-use crate::domain::Retention;
-use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{DefaultSettings, Retention};
 use crate::http::Hub;
 use crate::mercure::HubUrl;
 

@@ -39,7 +39,7 @@ mod access;
 mod apply;
 mod holders;
 mod limits;
-pub(crate) mod log;
+mod log;
 mod machine;
 mod multi_topic;
 mod outbox;
@@ -49,13 +49,16 @@ mod publish;
 mod read;
 #[cfg(test)]
 mod tests;
-pub(crate) mod topics;
+mod topics;
 
 pub(crate) use access::Revocation;
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
 pub(crate) use limits::Limits;
 pub use log::codec::CodecError;
-pub use log::{DedupWindow, EncodedCommand, Event, FormatVersion, Published, Quotas};
+pub(crate) use log::{
+    Command, DedupWindow, EncodedCommand, Entry, Event, FormatVersion, Outcome, Published, Quotas, Refusal, Reply,
+    serialize_outcomes,
+};
 pub use machine::Machine;
 pub(crate) use multi_topic::{BatchItem, ItemRefusal, TopicMessages};
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
@@ -78,10 +81,11 @@ pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit
 pub(crate) use read::history_scan::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};
 pub(crate) use read::search::Search;
 pub(crate) use read::unread::UnreadMessages;
+pub(crate) use topics::TopicInfo;
 pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;
 pub use topics::topic::TopicId;
 pub(crate) use topics::unindexed::UnindexedTopics;
 
-pub use crate::domain::topic_settings::POLICIES_MAX;
+pub use crate::domain::POLICIES_MAX;

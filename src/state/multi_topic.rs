@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::log::{Event, Outcome, Published, Refusal, Reply};
 use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName};
+use crate::domain::{DefaultSettings, Fingerprint, IdempotencyKey, NewMessage, TopicName};
 
 /// One item of a batch that publishes to many topics: a message and its topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,7 @@ use super::log::{Event, Outcome, Published, Refusal, Reply};
 use super::topics::keys::IdempotencyRecord;
 use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
-use crate::domain::topic_settings::{DefaultSettings, TopicSettings};
-use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName, WriterSeq};
+use crate::domain::{DefaultSettings, Fingerprint, IdempotencyKey, NewMessage, TopicName, TopicSettings, WriterSeq};
 
 /// What to do with one message of a batch. The whole batch is decided before the state changes.
 pub(super) enum MessageDecision {

@@ -47,8 +47,7 @@ pub(crate) use self::queue::keeps_a_request;
 use self::receiver::Receiver;
 pub(crate) use self::signature::Secrets;
 use crate::domain::{Selection, Timestamp};
-use crate::node::Node;
-use crate::node::write::WriteError;
+use crate::node::{Node, WriteError};
 use crate::text::{Input, Placeholders, SecretUrl, with_causes};
 
 /// The minimum interval between two saves of the cursor, unless the outbox needs one sooner. The next leader delivers

@@ -20,8 +20,7 @@ use crate::consensus::testing::{TEST_TIMEOUT, endpoint, start_first_node};
 use crate::consensus::types::{LogId, Membership, Proposal, RaftEntry, Vote};
 use crate::consensus::{Consensus, Peers, Timing, codec};
 use crate::domain::{Headers, JsonText, LogIndex, Message, NewMessage, NodeId, Retention, Timestamp, TopicName};
-use crate::state::log::{Command, Entry};
-use crate::state::{self, DedupWindow, Machine, MissingMessages, Quotas, UnindexedTopics, rows};
+use crate::state::{self, Command, DedupWindow, Entry, Machine, MissingMessages, Quotas, UnindexedTopics, rows};
 use crate::storage::{Change, DataDir, Log, LogOptions, Store};
 
 /// The data directory of node 1.

@@ -146,7 +146,7 @@ pub fn force_new_cluster(
         match entry.payload {
             EntryPayload::Membership(changed) => membership = changed,
             EntryPayload::Normal(proposal) => {
-                time = time.max(state::log::Entry::decode(&proposal.0).map_err(io_error)?.time);
+                time = time.max(state::Entry::decode(&proposal.0).map_err(io_error)?.time);
             }
             EntryPayload::Blank => {}
         }

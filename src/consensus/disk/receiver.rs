@@ -168,10 +168,8 @@ mod tests {
     use crate::consensus::testing::serve_snapshots;
     use crate::consensus::transport::wire::SnapshotChunk;
     use crate::consensus::types::{LogId, Proposal, RaftEntry};
-    use crate::domain::topic_settings::DefaultSettings;
-    use crate::domain::{Headers, JsonText, NewMessage, Timestamp, TopicName};
-    use crate::state::log::{Command, Entry};
-    use crate::state::{DedupWindow, Machine, Quotas, rows};
+    use crate::domain::{DefaultSettings, Headers, JsonText, NewMessage, Timestamp, TopicName};
+    use crate::state::{Command, DedupWindow, Entry, Machine, Quotas, rows};
     use crate::storage::{Change, Row, Store};
 
     /// A source's changes to the chunk at an offset.

@@ -18,8 +18,7 @@ use super::disk_space::DiskSpace;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
-use crate::state::log::{Command, Entry, Outcome};
-use crate::state::{Event, Machine, UnindexedTopics};
+use crate::state::{Command, Entry, Event, Machine, Outcome, UnindexedTopics};
 use crate::storage::{Store, StoreError};
 
 /// The number of recent Raft terms whose first entry a node remembers. These ids are sent with a snapshot, so that its

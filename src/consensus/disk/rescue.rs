@@ -157,7 +157,7 @@ impl Rescue {
             match entry.payload {
                 EntryPayload::Membership(membership) => self.membership = membership,
                 EntryPayload::Normal(proposal) => {
-                    self.time = self.time.max(state::log::Entry::decode(&proposal.0).map_err(io_error)?.time);
+                    self.time = self.time.max(state::Entry::decode(&proposal.0).map_err(io_error)?.time);
                 }
                 EntryPayload::Blank => {}
             }

@@ -22,8 +22,7 @@ use crate::domain::{
     Timestamp, TopicName,
 };
 use crate::fuzz::tmpfs_dir;
-use crate::state::log::{Command, Entry};
-use crate::state::{DedupWindow, HistoryRange, Machine, MessageSource, PageLimit, Quotas, rows};
+use crate::state::{Command, DedupWindow, Entry, HistoryRange, Machine, MessageSource, PageLimit, Quotas, rows};
 use crate::storage::{Store, StoreError};
 
 /// Their first checkpoint has thousands of rows, and megabytes.

@@ -206,10 +206,8 @@ mod tests {
     use crate::consensus::testing::TEST_TIMEOUT;
     use crate::consensus::timing::election_backoff::ElectionBackoff;
     use crate::consensus::types::{Proposal, RaftEntry};
-    use crate::domain::topic_settings::DefaultSettings;
-    use crate::domain::{Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName};
-    use crate::state::log::{Command, Entry};
-    use crate::state::{DedupWindow, Quotas};
+    use crate::domain::{DefaultSettings, Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName};
+    use crate::state::{Command, DedupWindow, Entry, Quotas};
     use crate::storage::{Log, LogOptions};
 
     struct Builder;

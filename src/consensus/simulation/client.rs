@@ -11,9 +11,8 @@ use super::history::{Clock, History};
 use super::net::SimNetwork;
 use super::world::WriteResult;
 use crate::consensus::disk::replica::Replica;
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
-use crate::domain::{NodeId, Retention, TopicName};
-use crate::state::log::{Command, Outcome};
+use crate::domain::{DefaultSettings, NodeId, Retention, SettingsChange, TopicName};
+use crate::state::{Command, Outcome};
 
 #[derive(Default)]
 pub(super) struct Record {

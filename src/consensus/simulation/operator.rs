@@ -8,13 +8,11 @@ use tokio_util::sync::CancellationToken;
 use super::client::{Client, name};
 use super::publisher::{line, refused_line};
 use super::world::epoch;
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position, RetentionChange,
-    RevocationTarget, TicketId, TokenIdentity, TopicName, WriterSeq,
+    DefaultSettings, EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position,
+    RetentionChange, RevocationTarget, SettingsChange, TicketId, TokenIdentity, TopicName, TopicPolicy, WriterSeq,
 };
-use crate::state::log::{Command, Refusal, Reply};
-use crate::state::{FormatVersion, Machine, Ticket};
+use crate::state::{Command, FormatVersion, Machine, Refusal, Reply, Ticket};
 
 /// A topic to which nobody publishes. It ends after a second, and expires after another.
 const IDLE: &str = "idle";

@@ -9,8 +9,7 @@ use super::history::{Attempt, Message, Outcome};
 use super::subscriber::{message_of, retained};
 use super::world::WriteResult;
 use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, NodeId, Position, Selection, TopicName};
-use crate::state::log::{Command, Reply};
-use crate::state::{BatchItem, OutboxRow};
+use crate::state::{BatchItem, Command, OutboxRow, Reply};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {

@@ -7,10 +7,10 @@ use super::client::{Client, name};
 use super::history::{Presence, PresenceChange};
 use super::subscriber::retained;
 use super::world::Process;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
-use crate::domain::{JsonText, MemberData, Pattern, Position, Selection, TopicName, UserId};
-use crate::state::log::Command;
-use crate::state::{Limits, PresenceEntry};
+use crate::domain::{
+    JsonText, MemberData, Pattern, Position, Selection, SettingsChange, TopicName, TopicPolicy, UserId,
+};
+use crate::state::{Command, Limits, PresenceEntry};
 
 const ROOMS: [&str; 2] = ["room:a", "room:b"];
 

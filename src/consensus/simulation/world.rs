@@ -23,8 +23,7 @@ use super::members::{manage_membership, member};
 use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId};
-use crate::state::log::Outcome;
-use crate::state::{DedupWindow, EncodedCommand, Machine, Quotas};
+use crate::state::{DedupWindow, EncodedCommand, Machine, Outcome, Quotas};
 use crate::storage::Store;
 
 /// The first members. Others join later.

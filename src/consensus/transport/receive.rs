@@ -249,7 +249,7 @@ mod tests {
     use crate::consensus::types::{LogId, Membership, RaftEntry, SnapshotMeta, StoredMembership};
     use crate::consensus::{Inner, Timing};
     use crate::domain::NodeId;
-    use crate::state::log::Command;
+    use crate::state::Command;
     use crate::storage::{Log, LogOptions};
 
     /// The vote of another node that is the leader in this term.

@@ -10,7 +10,7 @@ use crate::diagnosis::RefusalReason;
 use crate::domain::{Timestamp, TokenIdentity};
 use crate::http::refusal::RefusalAttribution;
 use crate::http::{App, ErrorCode, Problem};
-use crate::state::log::Refusal;
+use crate::state::Refusal;
 
 pub(super) fn verify_token(
     app: &App,

@@ -24,7 +24,7 @@ use self::access::HubContext;
 use super::body::Json;
 use super::{App, ErrorCode, Problem};
 use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, TokenVerifier};
-use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::DefaultSettings;
 use crate::mercure::PATH;
 
 /// The path of the hub's protected resource metadata (RFC 9728, section 3).

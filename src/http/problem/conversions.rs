@@ -8,10 +8,10 @@ use crate::domain::{
 };
 use crate::http::ErrorCode;
 use crate::mercure::{SelectorError, UpdateError};
-use crate::node::write::WriteError;
-use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX};
-use crate::state::POLICIES_MAX;
-use crate::state::log::Refusal;
+use crate::node::{
+    AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX, WriteError,
+};
+use crate::state::{POLICIES_MAX, Refusal};
 
 impl From<WriteError> for Problem {
     fn from(error: WriteError) -> Self {

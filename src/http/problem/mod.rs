@@ -18,8 +18,7 @@ use super::request_kind::RequestKind;
 use super::retry_later::RetryLater;
 use super::{ErrorCode, echo};
 use crate::api::settings::{EndPermissionBody, RetentionBody};
-use crate::domain::topic_settings::TopicSettings;
-use crate::domain::{Expiry, TopicName};
+use crate::domain::{Expiry, TopicName, TopicSettings};
 use crate::trace;
 
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";

@@ -10,18 +10,14 @@ use utoipa::IntoParams;
 
 use crate::api::topics::{BulkResult, SettingsPatch};
 use crate::auth::Action;
-use crate::domain::topic_settings::SettingsChange;
-use crate::domain::{Pattern, Selection, TopicName};
+use crate::domain::{Pattern, Selection, SettingsChange, TopicName};
 use crate::http::access::TopicManager;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
-use crate::node::NoRoom;
-use crate::node::write::WriteError;
-use crate::state::Search;
-use crate::state::log::Refusal;
-use crate::state::topics::TopicInfo;
+use crate::node::{NoRoom, WriteError};
+use crate::state::{Refusal, Search, TopicInfo};
 
 /// Limit on topics changed per request: a few seconds of work.
 const TOPICS_MAX: usize = 10_000;

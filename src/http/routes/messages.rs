@@ -27,8 +27,7 @@ use crate::http::refusal::RefusedBatchTopics;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
 use crate::node::{BatchError, Stored};
-use crate::state::log::Refusal;
-use crate::state::{BatchItem, ItemRefusal};
+use crate::state::{BatchItem, ItemRefusal, Refusal};
 
 /// A message to publish, and its topic.
 #[derive(Debug, Deserialize, ToSchema)]

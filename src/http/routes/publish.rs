@@ -31,10 +31,8 @@ use crate::http::publish_admission::{PublishAdmission, TopicToCreate};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
-use crate::node::Stored;
-use crate::node::write::WriteError;
-use crate::state::TopicMessages;
-use crate::state::log::Refusal;
+use crate::node::{Stored, WriteError};
+use crate::state::{Refusal, TopicMessages};
 
 /// Limit on lines per batch. With the byte limit, it bounds the size of a log entry, since a batch is one entry.
 pub(crate) const BATCH_LINES_MAX: usize = 1_000;

@@ -15,17 +15,15 @@ use crate::api::settings::{EndPermissionBody, expire_after_seconds};
 use crate::api::topics::{NewTopic, SettingsPatch, TopicBody, TopicPage};
 use crate::api::{Object, Open};
 use crate::auth::Action;
-use crate::domain::topic_settings::{SettingsChange, TopicSettings};
-use crate::domain::{EndPermission, EndingChange, Pattern, Selection, TopicName};
+use crate::domain::{EndPermission, EndingChange, Pattern, Selection, SettingsChange, TopicName, TopicSettings};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::Json;
 use crate::http::path::{self, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
-use crate::node::write::Created;
-use crate::state::Search;
-use crate::state::topics::TopicInfo;
+use crate::node::Created;
+use crate::state::{Search, TopicInfo};
 
 const PAGE_TOPICS_MAX: usize = 1_000;
 

@@ -9,9 +9,8 @@ use serde_json::json;
 use tokio::runtime::Builder;
 
 use super::*;
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{Headers, JsonText, NewMessage, TopicName};
-use crate::state::log::Command;
+use crate::domain::{DefaultSettings, Headers, JsonText, NewMessage, TopicName};
+use crate::state::Command;
 
 /// Lets `read` come as far as the store, where it waits until `meanwhile` is done.
 pub(super) async fn interrupt<T>(read: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {

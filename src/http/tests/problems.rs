@@ -10,10 +10,8 @@ use axum::routing::get;
 use super::*;
 use crate::domain::{NodeId, Timestamp, TraceContext};
 use crate::http::{ErrorCode, Limit, Problem, RateLimiter};
-use crate::node::write::WriteError;
-use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ReadError};
-use crate::state::CodecError;
-use crate::state::log::Refusal;
+use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ReadError, WriteError};
+use crate::state::{CodecError, Refusal};
 use crate::trace::Tracer;
 
 /// Shows a response for each code. The rest of the page is written by `tests/it/reference`, which copies the responses.

@@ -16,9 +16,8 @@ use crate::control::backup::{CatchUp, CatchUpError, ENDED_AFTER, Stall, stall};
 use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::node::{DiskCapacity, Node, Observer};
-use crate::state::Machine;
 use crate::state::eviction::OmittedRecords;
-use crate::state::log::Command;
+use crate::state::{Command, Machine};
 use crate::storage::{StoreError, VirtualExport};
 use crate::task;
 

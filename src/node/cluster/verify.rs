@@ -13,8 +13,7 @@ use crate::domain::{LogIndex, NodeId, Position, TopicName};
 use crate::node::Node;
 use crate::node::write::{WriteError, Writer};
 use crate::rpc::Channel;
-use crate::state::log::{Command, Reply};
-use crate::state::{Digest, TopicDigest, TopicId};
+use crate::state::{Command, Digest, Reply, TopicDigest, TopicId};
 
 /// How long a node may take to apply the entry at which digests are compared, and to respond. A node that is further
 /// behind is reported as not compared.

@@ -118,7 +118,7 @@ pub(crate) struct CountSubscribers {
 }
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
-/// [`Command::RecordDigest`](crate::state::log::Command::RecordDigest), once it has applied that entry.
+/// [`Command::RecordDigest`](crate::state::Command::RecordDigest), once it has applied that entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
     /// The index of the log entry at which every node has recorded its digest.
@@ -377,7 +377,7 @@ mod tests {
         let member = ClusterNode::new("a:7376".to_owned(), "http://a:7375".to_owned(), false);
         let plan = Plan { cluster: [7; 16], voters: vec![member.clone(); 3] };
         let sender = BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
-        let command = crate::state::log::Command::Tick.encode().as_bytes().clone();
+        let command = crate::state::Command::Tick.encode().as_bytes().clone();
         let corpus = [
             Propose { commands: vec![command.clone(), command], traces: vec![trace()], term: 3 }.encode(),
             encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Whole }),

@@ -15,8 +15,7 @@ use crate::control::timing::{DOWN_AFTER, long_return_time};
 use crate::domain::NodeId;
 use crate::node::write::Writer;
 use crate::node::{NodeState, Observer};
-use crate::state::Machine;
-use crate::state::log::{Command, Reply};
+use crate::state::{Command, Machine, Reply};
 use crate::task::Supervisor;
 
 #[derive(Debug)]

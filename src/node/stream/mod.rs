@@ -79,8 +79,7 @@ use super::{CpuAccount, Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::control::readiness::serves_streams;
-use crate::domain::topic_settings::SettingsChange;
-use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TopicName, UserId};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const VALIDATE_CURSOR_AFTER: Duration = Duration::from_secs(2);

@@ -192,8 +192,7 @@ fn to_control_event(event: &Event) -> Option<Control<'_>> {
 mod tests {
     use super::*;
     use crate::domain::{LogIndex, NodeId, UserId};
-    use crate::state::log::{Command, Entry};
-    use crate::state::{DedupWindow, PresenceEntry, Quotas};
+    use crate::state::{Command, DedupWindow, Entry, PresenceEntry, Quotas};
 
     fn room() -> TopicName {
         TopicName::parse("room").expect("a name")

@@ -14,14 +14,12 @@ use super::*;
 use crate::consensus::ProposeError;
 use crate::consensus::call::Call;
 use crate::consensus::wire::Append;
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{RevocationTarget, Timestamp};
+use crate::domain::{DefaultSettings, RevocationTarget, Timestamp};
 use crate::node::wire::{NodeCall, Propose};
 use crate::node::write::forward::Forwarder;
 use crate::node::{NoRoom, OutboxPublishError, Seed};
 use crate::rpc::{Channel, Connection};
-use crate::state::log::Command;
-use crate::state::{EncodedCommand, OutboxRow};
+use crate::state::{Command, EncodedCommand, OutboxRow};
 
 /// The only voter of a cluster, and a permanent learner. The leader commits without the follower, and no election
 /// replaces it. The nodes exchange no status reports, so they measure no distance between them.

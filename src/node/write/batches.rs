@@ -7,8 +7,7 @@ use tokio::time::Instant;
 use crate::domain::{NewMessage, Position, Retention, Selection, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
-use crate::state::log::{Command, Refusal, Reply};
-use crate::state::{BatchItem, ItemRefusal, Machine, OutboxBatch, OutboxRow};
+use crate::state::{BatchItem, Command, ItemRefusal, Machine, OutboxBatch, OutboxRow, Refusal, Reply};
 
 /// Why a batch was not acknowledged.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::FormatVersion;
 use super::codec::{self, CodecError};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, TicketId, Timestamp, TopicName, UserId, WriterSeq,
+    DefaultSettings, Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, SettingsChange, TicketId,
+    Timestamp, TopicName, TopicPolicy, UserId, WriterSeq,
 };
 use crate::state::{BatchItem, Limits, OutboxRow, PresenceEntry, Ticket, TopicMessages};
 

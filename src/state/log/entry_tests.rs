@@ -2,10 +2,9 @@
 
 use super::codec::CodecError;
 use super::{Command, DedupWindow, EncodedCommand, Entry, FormatVersion, Quotas};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, RevocationTarget, TicketId,
-    Timestamp, TokenIdentity, TopicName, UserId,
+    DefaultSettings, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern,
+    RevocationTarget, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy, UserId,
 };
 use crate::state::{PresenceEntry, Ticket};
 

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::encoding::settings_in_outcome;
-use crate::domain::topic_settings::TopicSettings;
-use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, UserId};
+use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings, UserId};
 use crate::state::topics::TopicInfo;
 use crate::state::{ItemRefusal, RosterChange};
 

@@ -2,10 +2,9 @@
 //! of formats 6 to 8 are in `entry_tests`.
 
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply, codec, serialize_outcomes};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
-    EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention, RevocationTarget,
-    TopicName, UserId, WriterSeq,
+    DefaultSettings, EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention,
+    RevocationTarget, SettingsChange, TopicName, TopicPolicy, TopicSettings, UserId, WriterSeq,
 };
 use crate::state::{BatchItem, ItemRefusal, Limits, OutboxRow, PresenceEntry};
 

@@ -27,10 +27,9 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::digest::Digest;
 use super::packing;
-use crate::domain::topic_settings::TopicPolicy;
 use crate::domain::{
     Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Retention, Seq, Timestamp, TopicName,
-    WriterSeq,
+    TopicPolicy, WriterSeq,
 };
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::encoding::{Format7Policy, Format9Settings};

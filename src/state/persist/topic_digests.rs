@@ -109,8 +109,7 @@ fn digest_with_topic_id(topic: &Topic) -> Digest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::topic_settings::TopicSettings;
-    use crate::domain::{Timestamp, TopicName};
+    use crate::domain::{Timestamp, TopicName, TopicSettings};
     use crate::state::DedupWindow;
     use crate::state::topics::tombstones::DeletedTopicPositions;
 

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::log::MemberEvent;
 use super::{Presence, PresenceChanges, PresenceEntry};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{NodeId, TopicName};
+use crate::domain::{DefaultSettings, NodeId, TopicName};
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::{Event, Outcome, Reply};
 use crate::state::{DedupWindow, FormatVersion, Machine, TopicId};

@@ -9,8 +9,7 @@ use super::properties::entry;
 use super::replica::{Replica, Rows, restore};
 use super::restore::rows;
 use super::{entry_at, name};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{Headers, JsonText, NewMessage};
+use crate::domain::{DefaultSettings, Headers, JsonText, NewMessage};
 use crate::state::log::Command;
 use crate::state::{CheckpointSummary, Inconsistency, Machine, RestoreError};
 

@@ -5,8 +5,9 @@ use proptest::prelude::*;
 use super::properties::entry;
 use super::replica::Replica;
 use super::{entry_at, name};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName};
+use crate::domain::{
+    DefaultSettings, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName,
+};
 use crate::state::log::Command;
 use crate::state::{DigestCheckpoint, TopicId};
 

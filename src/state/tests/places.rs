@@ -3,8 +3,7 @@
 
 use super::replica::Replica;
 use super::{entry_at, name};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
-use crate::domain::{JsonText, LogIndex, MemberData, NodeId, TopicName, UserId};
+use crate::domain::{DefaultSettings, JsonText, LogIndex, MemberData, NodeId, SettingsChange, TopicName, UserId};
 use crate::state::log::Command;
 use crate::state::{Limits, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, Machine, MemberLimit, PresenceEntry};
 

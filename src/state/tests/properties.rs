@@ -10,11 +10,10 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, indexes, restore};
 use super::{entry_at, locate_all, scan_history_up_to};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId,
-    Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity,
-    TopicName, UserId, WriterSeq,
+    DefaultSettings, EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message,
+    NewMessage, NodeId, Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, SettingsChange,
+    TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy, UserId, WriterSeq,
 };
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{

@@ -6,10 +6,9 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, restore};
 use super::{entry_at, name};
-use crate::domain::topic_settings::{DefaultSettings, TopicPolicy};
 use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
-    TokenIdentity, UserId,
+    DefaultSettings, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget,
+    TicketId, Timestamp, TokenIdentity, TopicPolicy, UserId,
 };
 use crate::state::log::Command;
 use crate::state::persist::rows::{self, RESERVED_CONSENSUS, RowKey};

@@ -6,8 +6,10 @@ use fastrand::Rng;
 
 use super::replica::Replica;
 use super::{entry_at, locate_all, name, scan_history};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
-use crate::domain::{Expiry, Headers, JsonText, NewMessage, Pattern, Position, RetentionChange, Selection, TopicName};
+use crate::domain::{
+    DefaultSettings, Expiry, Headers, JsonText, NewMessage, Pattern, Position, RetentionChange, Selection,
+    SettingsChange, TopicName, TopicPolicy,
+};
 use crate::state::log::Command;
 use crate::state::{
     Event, FormatVersion, HistoryScanResult, Machine, MessageRef, Search, TOMBSTONES_MAX, WantedMessages,

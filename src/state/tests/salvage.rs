@@ -7,8 +7,7 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, restore};
 use super::{entry_at, name};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, Position, Retention};
+use crate::domain::{DefaultSettings, Headers, IdempotencyKey, JsonText, NewMessage, Position, Retention};
 use crate::state::log::Command;
 use crate::state::rows::{self, PackedKey};
 use crate::state::{DamagedRowContent, DedupWindow, LostTopic, Machine, Salvage, eviction};

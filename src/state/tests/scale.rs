@@ -8,10 +8,9 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, restore, restore_over};
 use super::{entry_at, locate_all, name, scan_history, scan_history_up_to};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, RetentionChange, Selection, Timestamp,
-    TopicName,
+    DefaultSettings, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, RetentionChange,
+    Selection, SettingsChange, Timestamp, TopicName,
 };
 use crate::state::log::Command;
 use crate::state::topics::dropped_tombstones::DroppedTombstones;

@@ -9,11 +9,10 @@ use goldenscript::{Argument, Context};
 
 use super::replica::Replica;
 use super::{locate_all, scan_history, scan_history_up_to};
-use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
-    EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position,
-    Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
-    WriterSeq,
+    DefaultSettings, EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId,
+    Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, SettingsChange, TicketId, Timestamp,
+    TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId, WriterSeq,
 };
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;

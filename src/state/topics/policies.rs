@@ -2,8 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::domain::topic_settings::{DefaultSettings, POLICIES_MAX, TopicPolicy, TopicSettings};
-use crate::domain::{Ending, Pattern, TopicName};
+use crate::domain::{DefaultSettings, Ending, POLICIES_MAX, Pattern, TopicName, TopicPolicy, TopicSettings};
 use crate::state::Machine;
 use crate::state::log::{Outcome, Refusal, Reply};
 use crate::state::persist::row_set::RowSet;

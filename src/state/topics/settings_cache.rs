@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::domain::topic_settings::TopicSettings;
+use crate::domain::TopicSettings;
 
 /// The cache size, which exceeds the number of policies in most clusters. After a miss, a topic merely gets its own
 /// copy.

@@ -11,9 +11,9 @@ use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
 use super::retained::RetainedMessages;
 use super::tombstones::DeletedTopicPositions;
-use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{
-    Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, WriterSeq,
+    Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, TopicSettings,
+    WriterSeq,
 };
 use crate::state::DedupWindow;
 use crate::state::log::encoding::{Format9Settings, settings_in_outcome};
