@@ -45,7 +45,7 @@ fix: ## Apply clippy's automatic fixes, and format the code
 	$(CARGO) fmt --all
 
 # Modules whose tests compare texts with files.
-GOLDEN := problems scripts log::format:: reference:: cli:: commands::usage:: config::
+GOLDEN := problems scripts reference:: cli:: commands::usage:: config::
 
 golden: linters ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)

@@ -55,7 +55,7 @@ impl DurationHistogram {
 
     /// The sum of the recorded durations.
     #[must_use]
-    pub fn total(&self) -> Duration {
+    pub(crate) fn total(&self) -> Duration {
         Duration::from_micros(self.0.total_micros.load(Ordering::Relaxed))
     }
 }

@@ -9,9 +9,7 @@
 //! - [`cli::run`], which is the whole `repl` program;
 //! - the types that their signatures name, some of which are in [`domain`] and [`server::causes`].
 //!
-//! The other modules are a node's internals, and are hidden from this documentation. They are public only because they
-//! were released that way. Code that uses them keeps compiling, which `tests/it/released` checks, but don't build on
-//! them. New items are `pub(crate)`, unless they are meant for the list above.
+//! Everything else is private. Enums and reports are `#[non_exhaustive]`, since later releases add to them.
 //!
 //! # Running a node
 //!
@@ -56,16 +54,13 @@
 //! The modules are layers: each uses only lower ones, which a test checks. `ARCHITECTURE.md` describes them.
 
 mod api;
-#[doc(hidden)]
-pub mod auth;
+mod auth;
 mod backoff;
-#[doc(hidden)]
-pub mod broker;
+mod broker;
 pub mod cli;
 pub mod client;
 pub mod config;
-#[doc(hidden)]
-pub mod consensus;
+mod consensus;
 mod control;
 mod diagnosis;
 mod dns;
@@ -74,32 +69,25 @@ mod forward_auth;
 #[cfg(test)]
 mod fuzz;
 mod health;
-#[doc(hidden)]
-pub mod histogram;
-#[doc(hidden)]
-pub mod http;
+mod histogram;
+mod http;
 mod log_throttle;
 pub mod logging;
 mod mercure;
-#[doc(hidden)]
-pub mod node;
+mod node;
 mod outbox;
-#[doc(hidden)]
-pub mod peer;
+mod peer;
 mod platform;
 mod proxy;
-#[doc(hidden)]
-pub mod rpc;
+mod rpc;
 pub mod server;
-#[doc(hidden)]
-pub mod state;
-#[doc(hidden)]
-pub mod storage;
+mod state;
+mod storage;
 mod task;
+#[doc(hidden)]
+pub mod testing;
 mod text;
-#[doc(hidden)]
-pub mod tls;
+mod tls;
 mod token_buckets;
-#[doc(hidden)]
-pub mod trace;
+mod trace;
 mod webhook;

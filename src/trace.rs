@@ -33,19 +33,19 @@ struct Current {
 
 /// The trace context of the current task, if it is handling a request.
 #[must_use]
-pub fn current() -> Option<TraceContext> {
+pub(crate) fn current() -> Option<TraceContext> {
     CURRENT.try_with(|current| current.context).ok()
 }
 
 /// Begins a span of the current task, if it is handling a request.
 #[must_use]
-pub fn span(kind: Kind, name: &'static str) -> Option<Span> {
+pub(crate) fn span(kind: Kind, name: &'static str) -> Option<Span> {
     CURRENT.try_with(|current| current.tracer.span(current.context, kind, || name.into())).ok()
 }
 
 /// Begins spans, and queues those that have ended. The default records nothing. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Tracer(Option<Arc<Recorder>>);
+pub(crate) struct Tracer(Option<Arc<Recorder>>);
 
 #[derive(Debug)]
 struct Recorder {
@@ -58,13 +58,13 @@ impl Tracer {
     /// Sends spans to a queue, and counts those that are dropped because it is full. `ratio` is the share of requests to
     /// record if their callers don't decide it.
     #[must_use]
-    pub fn new(ratio: f64, queue: mpsc::Sender<Record>, dropped: Counter) -> Self {
+    pub(crate) fn new(ratio: f64, queue: mpsc::Sender<Record>, dropped: Counter) -> Self {
         Self(Some(Arc::new(Recorder { ratio, queue, dropped })))
     }
 
     /// Begins the span of a request, in its caller's trace or a new one.
     #[must_use]
-    pub fn request(&self, caller: Option<TraceContext>, name: impl FnOnce() -> String) -> Span {
+    pub(crate) fn request(&self, caller: Option<TraceContext>, name: impl FnOnce() -> String) -> Span {
         let name = || name().into();
         match caller {
             Some(caller) => self.span(caller, Kind::Server, name),
@@ -77,7 +77,7 @@ impl Tracer {
     }
 
     /// Begins a child span.
-    pub fn span(&self, parent: TraceContext, kind: Kind, name: impl FnOnce() -> Cow<'static, str>) -> Span {
+    pub(crate) fn span(&self, parent: TraceContext, kind: Kind, name: impl FnOnce() -> Cow<'static, str>) -> Span {
         // A span that is not recorded has no id of its own.
         let is_recorded = parent.sampled && self.0.is_some();
         let context = if is_recorded { TraceContext { span: new_span(), ..parent } } else { parent };
@@ -120,7 +120,7 @@ fn wall_clock() -> SystemTime {
 
 /// A piece of work. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Span {
+pub(crate) struct Span {
     context: TraceContext,
     recording: Option<Box<Recording>>,
 }
@@ -135,24 +135,24 @@ struct Recording {
 impl Span {
     /// The trace context to send to other nodes, or `None` if the trace is not sampled.
     #[must_use]
-    pub fn context_to_propagate(&self) -> Option<TraceContext> {
+    pub(crate) fn context_to_propagate(&self) -> Option<TraceContext> {
         if self.context.sampled { Some(self.context) } else { None }
     }
 
     /// Runs a future as part of this span.
-    pub fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(crate) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         let tracer = Tracer(self.recording.as_ref().map(|recording| Arc::clone(&recording.recorder)));
         CURRENT.scope(Current { context: self.context, tracer }, work)
     }
 
-    pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
+    pub(crate) fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
         if let Some(recording) = &mut self.recording {
             recording.record.attributes.push((name, value.into()));
         }
     }
 
     /// Marks the span as failed, for errors that the caller didn't cause.
-    pub fn fail(&mut self) {
+    pub(crate) fn fail(&mut self) {
         if let Some(recording) = &mut self.recording {
             recording.record.failed = true;
         }
@@ -173,22 +173,22 @@ impl Drop for Span {
 
 /// A span that has ended.
 #[derive(Debug)]
-pub struct Record {
+pub(crate) struct Record {
     /// The trace context, with the span's own id.
-    pub context: TraceContext,
+    pub(crate) context: TraceContext,
     /// `None` for the root of the trace.
-    pub parent: Option<SpanId>,
-    pub kind: Kind,
-    pub name: Cow<'static, str>,
-    pub began: SystemTime,
-    pub took: Duration,
-    pub attributes: Vec<(&'static str, Value)>,
-    pub failed: bool,
+    pub(crate) parent: Option<SpanId>,
+    pub(crate) kind: Kind,
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) began: SystemTime,
+    pub(crate) took: Duration,
+    pub(crate) attributes: Vec<(&'static str, Value)>,
+    pub(crate) failed: bool,
 }
 
 /// The role of a span, as in OpenTelemetry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Internal,
     /// Handles a request.
     Server,
@@ -198,7 +198,7 @@ pub enum Kind {
 
 /// The value of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub(crate) enum Value {
     /// A constant, never user input.
     Text(&'static str),
     Number(u64),

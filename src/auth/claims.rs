@@ -18,7 +18,7 @@ const LEEWAY: Duration = Duration::from_secs(10);
 
 /// Why a claim is not accepted.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum ClaimError {
+pub(crate) enum ClaimError {
     /// The token has no expiry. One is required, because a stolen token could otherwise be used forever.
     #[error("the token has no `exp`")]
     NoExpiry,

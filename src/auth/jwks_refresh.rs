@@ -38,7 +38,7 @@ struct FetchState {
 
 /// The key ids that one fetch looks for.
 #[derive(Debug, Default)]
-pub struct UnknownKeyIds(HashSet<Fingerprint>);
+pub(crate) struct UnknownKeyIds(HashSet<Fingerprint>);
 
 impl JwksRefresh {
     /// Requests a fetch for a key. Returns false instead if a recent fetch didn't find it.

@@ -31,6 +31,7 @@ const CURVE_BYTES: usize = 32;
 
 /// Why a text is not accepted as a key.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum KeyError {
     #[error("this is not a public key in PEM, a JWK or a JWKS")]
     Format,
@@ -70,7 +71,7 @@ impl fmt::Debug for Key {
 
 /// The keys that tokens may be signed with.
 #[derive(Clone, Debug, Default)]
-pub struct KeySet(Vec<Key>);
+pub(crate) struct KeySet(Vec<Key>);
 
 #[derive(Deserialize)]
 struct Jwks {
@@ -82,7 +83,7 @@ impl KeySet {
     ///
     /// # Errors
     /// There is no usable key.
-    pub fn parse(text: &[u8]) -> Result<Self, KeyError> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, KeyError> {
         if let Ok(json) = serde_json::from_slice::<Value>(text) {
             let jwks = Jwks::deserialize(&json).map_or_else(|_| vec![json], |jwks| jwks.keys);
             let has_private_key = jwks.iter().any(|jwk| jwk.get("d").is_some());
@@ -108,7 +109,7 @@ impl KeySet {
     /// # Errors
     /// The text is too short, or is a key or an unresolved reference to a secret. Placeholder secrets, such as those
     /// from examples, are accepted here, since the node decides whether to allow them.
-    pub fn secret(text: &[u8]) -> Result<Self, KeyError> {
+    pub(crate) fn secret(text: &[u8]) -> Result<Self, KeyError> {
         secret_bytes(text).map(Self::hmac)
     }
 
@@ -127,21 +128,21 @@ impl KeySet {
     ///
     /// # Errors
     /// The combined set has too many keys.
-    pub fn and(mut self, other: Self) -> Result<Self, KeyError> {
+    pub(crate) fn and(mut self, other: Self) -> Result<Self, KeyError> {
         self.0.extend(other.0);
         self.bounded()
     }
 
     /// Removes HMAC secrets from fetched keys: once published, they are no longer secret.
     #[must_use]
-    pub fn public(mut self) -> Self {
+    pub(crate) fn public(mut self) -> Self {
         self.0.retain(|key| key.algorithm != Algorithm::HS256);
         self
     }
 
     /// Whether there are no keys.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -4,7 +4,7 @@ use crate::domain::{Pattern, Selection, TopicName, UserId};
 
 /// An action on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Publish a message. With `--auto-create`, this may create the topic.
     Publish,
     /// Read streams and history.
@@ -15,20 +15,20 @@ pub enum Action {
 
 /// What a client may do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rights {
-    pub publish: Vec<Pattern>,
-    pub subscribe: Vec<Pattern>,
+pub(crate) struct Rights {
+    pub(crate) publish: Vec<Pattern>,
+    pub(crate) subscribe: Vec<Pattern>,
     /// Topics to create, change and delete.
-    pub manage: Vec<Pattern>,
+    pub(crate) manage: Vec<Pattern>,
     /// Patterns for users whose presence may be seen.
-    pub presence: Vec<Pattern>,
+    pub(crate) presence: Vec<Pattern>,
     /// Allows inspecting the cluster and revoking access. Gives no right to any topic.
-    pub admin: bool,
+    pub(crate) admin: bool,
 }
 
 /// A requested topic or pattern that the client may not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub(crate) enum Refused {
     Topic(TopicName),
     /// None of the topics that this pattern can match may be read.
     Pattern(Pattern),
@@ -37,25 +37,25 @@ pub enum Refused {
 impl Rights {
     /// Whether an action is allowed on a topic, which may not exist.
     #[must_use]
-    pub fn allow(&self, action: Action, topic: &TopicName) -> bool {
+    pub(crate) fn allow(&self, action: Action, topic: &TopicName) -> bool {
         self.patterns(action).iter().any(|pattern| pattern.matches(topic))
     }
 
     /// Whether any action is allowed on a topic. If not, the client must not learn whether it exists.
     #[must_use]
-    pub fn may_see(&self, topic: &TopicName) -> bool {
+    pub(crate) fn may_see(&self, topic: &TopicName) -> bool {
         [Action::Publish, Action::Subscribe, Action::Manage].iter().any(|action| self.allow(*action, topic))
     }
 
     /// Whether the presence of a user may be seen.
     #[must_use]
-    pub fn may_see_user(&self, user: &UserId) -> bool {
+    pub(crate) fn may_see_user(&self, user: &UserId) -> bool {
         self.presence.iter().any(|pattern| pattern.matches_user(user))
     }
 
     /// Whether nothing is allowed.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let Self { publish, subscribe, manage, presence, admin } = self;
         publish.is_empty() && subscribe.is_empty() && manage.is_empty() && presence.is_empty() && !admin
     }
@@ -64,7 +64,7 @@ impl Rights {
     ///
     /// # Errors
     /// The client may not read one of the topics, or may read nothing that one of the patterns matches.
-    pub fn readable(&self, selection: Selection) -> Result<Selection, Refused> {
+    pub(crate) fn readable(&self, selection: Selection) -> Result<Selection, Refused> {
         let Selection { topics, patterns } = selection;
         if let Some(topic) = topics.iter().find(|topic| !self.allow(Action::Subscribe, topic)) {
             return Err(Refused::Topic(topic.clone()));

@@ -13,7 +13,7 @@ use crate::domain::{MemberData, Pattern, Timestamp};
 
 /// Why a token can't be signed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum SigningError {
+pub(crate) enum SigningError {
     #[error("this is not a private key in PEM (PKCS #8) for EdDSA (Ed25519), ES256 or RS256")]
     Format,
     #[error(transparent)]
@@ -23,7 +23,7 @@ pub enum SigningError {
 }
 
 /// A key that signs tokens.
-pub struct SigningKey {
+pub(crate) struct SigningKey {
     algorithm: Algorithm,
     key: EncodingKey,
 }
@@ -106,7 +106,7 @@ impl SigningKey {
     ///
     /// # Errors
     /// The key is not supported.
-    pub fn from_pem(text: &[u8]) -> Result<Self, SigningError> {
+    pub(crate) fn from_pem(text: &[u8]) -> Result<Self, SigningError> {
         let (algorithm, bytes) = pem::private_key(text).ok_or(SigningError::Format)?;
         let key = match algorithm {
             Algorithm::EdDSA => EncodingKey::from_ed_der(&bytes),
@@ -120,7 +120,7 @@ impl SigningKey {
     ///
     /// # Errors
     /// See [`super::KeySet::secret`].
-    pub fn from_secret(text: &[u8]) -> Result<Self, SigningError> {
+    pub(crate) fn from_secret(text: &[u8]) -> Result<Self, SigningError> {
         Ok(Self { algorithm: Algorithm::HS256, key: EncodingKey::from_secret(secret_bytes(text)?) })
     }
 

@@ -28,11 +28,11 @@ use crate::mercure::HubUrl;
 
 /// Longer tokens are refused without being parsed. The limit leaves room for a stream's maximum number of topics, at 80
 /// bytes each.
-pub const TOKEN_BYTES_MAX: usize = 32 * 1024;
+pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// Why a token is refused.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum TokenError {
+pub(crate) enum TokenError {
     /// See [`TOKEN_BYTES_MAX`].
     #[error("the token has more than {TOKEN_BYTES_MAX} bytes")]
     TooLarge,
@@ -110,7 +110,7 @@ impl TokenError {
 
 /// The JWT verifier: keys, validation rules, and a cache of verified tokens.
 #[derive(Debug)]
-pub struct TokenVerifier {
+pub(crate) struct TokenVerifier {
     rules: TokenRules,
     anonymous: Arc<Credential>,
     cached_keys: RwLock<Arc<CachedKeys>>,
@@ -149,12 +149,12 @@ impl TokenVerifier {
 
     /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
     /// [`TokenError::NewKey`]. The caller must fetch keys whenever [`Self::unknown_key_seen`] completes.
-    pub fn enable_jwks_refresh(&self) {
+    pub(crate) fn enable_jwks_refresh(&self) {
         self.jwks_refresh.get_or_init(JwksRefresh::default);
     }
 
     /// Completes when a token names a key that isn't known.
-    pub async fn unknown_key_seen(&self) {
+    pub(crate) async fn unknown_key_seen(&self) {
         match self.jwks_refresh.get() {
             Some(jwks_refresh) => jwks_refresh.fetch_requested().await,
             None => pending().await,
@@ -164,20 +164,20 @@ impl TokenVerifier {
     /// Takes the unknown key ids seen so far. Call this before fetching keys, and pass the result to
     /// [`Self::end_fetch`].
     #[must_use]
-    pub fn begin_fetch(&self) -> UnknownKeyIds {
+    pub(crate) fn begin_fetch(&self) -> UnknownKeyIds {
         self.jwks_refresh.get().map(JwksRefresh::begin_fetch).unwrap_or_default()
     }
 
     /// Records that a fetch has finished. Call this once the fetched keys are [set](Self::set_keys). Tokens whose
     /// `requested` keys are still missing are then refused for a while, without another fetch.
-    pub fn end_fetch(&self, requested: UnknownKeyIds, now: Timestamp) {
+    pub(crate) fn end_fetch(&self, requested: UnknownKeyIds, now: Timestamp) {
         if let Some(jwks_refresh) = self.jwks_refresh.get() {
             jwks_refresh.end_fetch(requested, now);
         }
     }
 
     /// Replaces all keys.
-    pub fn set_keys(&self, keys: KeySet) {
+    pub(crate) fn set_keys(&self, keys: KeySet) {
         let mut current = self.cached_keys.write();
         let next = Arc::new(current.replaced_by(keys));
 
@@ -221,14 +221,14 @@ impl TokenVerifier {
 
     /// The maximum time until a token's `exp`.
     #[must_use]
-    pub fn life_max(&self) -> Duration {
+    pub(crate) fn life_max(&self) -> Duration {
         self.rules.life_max
     }
 
     /// How many tokens were accepted that name an audience, although the rules require none. They may be meant for another
     /// application of the same issuer.
     #[must_use]
-    pub fn unchecked_audiences(&self) -> u64 {
+    pub(crate) fn unchecked_audiences(&self) -> u64 {
         self.unchecked_audiences.load(Ordering::Relaxed)
     }
 

@@ -7,7 +7,7 @@ use crate::domain::TopicName;
 /// Complete SSE blocks (events or comments), framed as an HTTP/1.1 chunk (RFC 9112, section 7.1), so that all HTTP/1.1
 /// connections can write the same contiguous bytes. Other connections write the blocks without the framing.
 #[derive(Clone, Debug)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     bytes: Bytes,
     /// The offset of the first SSE block, after the line with the chunk's size.
     start: usize,
@@ -25,13 +25,13 @@ impl Chunk {
     }
 
     #[must_use]
-    pub fn sse_bytes(&self) -> Bytes {
+    pub(crate) fn sse_bytes(&self) -> Bytes {
         self.bytes.slice(self.start..self.bytes.len() - CHUNK_TERMINATOR.len())
     }
 
     /// The SSE blocks with the framing of an HTTP/1.1 chunk.
     #[must_use]
-    pub fn http_chunk(&self) -> &[u8] {
+    pub(crate) fn http_chunk(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -92,7 +92,7 @@ impl AsRef<[u8]> for Chunk {
 
 /// A chunk to which blocks are still added.
 #[derive(Debug)]
-pub struct ChunkBuffer {
+pub(crate) struct ChunkBuffer {
     /// A placeholder for the chunk's size line, followed by the SSE blocks.
     bytes: Vec<u8>,
 }
@@ -103,30 +103,30 @@ const SIZE_PLACEHOLDER: &[u8] = b"00000000\r\n";
 impl ChunkBuffer {
     /// Creates an empty buffer with capacity for `len` bytes of SSE blocks.
     #[must_use]
-    pub fn with_capacity(len: usize) -> Self {
+    pub(crate) fn with_capacity(len: usize) -> Self {
         let mut bytes = Vec::with_capacity(SIZE_PLACEHOLDER.len() + len + CHUNK_TERMINATOR.len());
         bytes.extend_from_slice(SIZE_PLACEHOLDER);
         Self { bytes }
     }
 
-    pub fn push(&mut self, blocks: &[u8]) {
+    pub(crate) fn push(&mut self, blocks: &[u8]) {
         self.bytes.extend_from_slice(blocks);
     }
 
     /// The size of the blocks in bytes.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len() - SIZE_PLACEHOLDER.len()
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Completes the chunk. It must not be empty, since an empty chunk ends the body.
     #[must_use]
-    pub fn freeze(mut self) -> Chunk {
+    pub(crate) fn freeze(mut self) -> Chunk {
         // The size goes directly before the blocks, without leading zeros, which some clients may not accept.
         let size = format!("{:x}\r\n", self.len());
         let start = SIZE_PLACEHOLDER.len() - size.len();

@@ -33,7 +33,7 @@ pub(super) enum FlushTimerJob {
 
 /// The broker's background task. It flushes events that have waited too long for slow subscribers, wakes subscribers
 /// in bulk, and enforces the memory budget.
-pub struct FlushTimer {
+pub(crate) struct FlushTimer {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     jobs: mpsc::UnboundedReceiver<FlushTimerJob>,
@@ -54,7 +54,7 @@ impl FlushTimer {
 
     /// Runs until every handle to the broker is dropped. If this future is dropped earlier, flush timeouts no longer
     /// fire.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         loop {
             let due = self.timers.first_key_value().map(|((due, _), _)| *due);
             tokio::select! {

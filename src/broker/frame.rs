@@ -18,7 +18,7 @@ use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
 
 /// An empty SSE comment, which keeps proxies from closing a quiet stream. Clients ignore it.
-pub const COMMENT: &str = ":\n";
+pub(crate) const COMMENT: &str = ":\n";
 
 /// The prefix of the SSE comment that replaces the last part of a multi-part event in a raw stream. The part's position
 /// follows the prefix.
@@ -45,7 +45,7 @@ impl Encoding {
 /// A control event. A bare `EventSource` doesn't show it unless there is a listener for it, but remembers its id.
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-pub enum Control<'a> {
+pub(crate) enum Control<'a> {
     /// `repl.gap`: messages are missing between the requested cursor and the next message.
     Gap {
         #[serde(serialize_with = "as_text")]
@@ -117,7 +117,7 @@ pub enum Control<'a> {
 
 /// A member of a topic, as others see them.
 #[derive(Clone, Debug, Serialize)]
-pub struct MemberBody<'a> {
+pub(crate) struct MemberBody<'a> {
     id: &'a UserId,
     /// When the member joined, in RFC 3339 format with milliseconds.
     since: String,
@@ -134,7 +134,7 @@ impl<'a> From<&'a PresentUser> for MemberBody<'a> {
 /// Why messages are missing from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum GapReason {
+pub(crate) enum GapReason {
     /// The topic no longer retains the messages.
     Retention,
     /// The cursor belongs to another epoch, that is, a different cluster history.
@@ -148,7 +148,7 @@ pub enum GapReason {
 /// Why the permission to read a stream has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum AuthReason {
+pub(crate) enum AuthReason {
     /// The token has expired.
     Expired,
     Revoked,
@@ -157,13 +157,13 @@ pub enum AuthReason {
 impl<'a> Control<'a> {
     /// Builds the `repl.presence` event that lists all members of a topic.
     #[must_use]
-    pub fn roster(topic: &'a TopicName, roster: &'a Roster) -> Self {
+    pub(crate) fn roster(topic: &'a TopicName, roster: &'a Roster) -> Self {
         Self::Roster { topic, version: roster.version, members: roster.members.iter().map(Into::into).collect() }
     }
 
     /// Builds the `repl.presence` event that says which members have joined a topic, left it, or changed their data.
     #[must_use]
-    pub fn presence(topic: &'a TopicName, version: u64, change: &'a RosterChange) -> Self {
+    pub(crate) fn presence(topic: &'a TopicName, version: u64, change: &'a RosterChange) -> Self {
         let bodies = |members: &'a [PresentUser]| members.iter().map(Into::into).collect();
         let RosterChange { joined, updated, left } = change;
         Self::Presence { topic, version, joined: bodies(joined), updated: bodies(updated), left }
@@ -171,7 +171,7 @@ impl<'a> Control<'a> {
 
     /// Builds the `repl.presence` event that says whether a user is online, and since when.
     #[must_use]
-    pub fn status(user: &'a UserId, version: u64, since: Option<Timestamp>) -> Self {
+    pub(crate) fn status(user: &'a UserId, version: u64, since: Option<Timestamp>) -> Self {
         Self::Status { user, version, online: since.is_some(), since: since.map(|since| since.to_string()) }
     }
 
@@ -261,7 +261,7 @@ pub(crate) fn find_last_part_marker(events: &[u8]) -> Option<(Position, usize)> 
 }
 
 /// Encodes a control event. A client that reconnects after it resumes from `id`.
-pub fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
+pub(crate) fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
     event(control.name(), control, id, out);
 }
 
@@ -305,7 +305,7 @@ pub(crate) fn event_data(data: &impl Serialize, out: &mut String) {
 }
 
 /// Encodes how long a client waits before it reconnects. An event or a comment must follow.
-pub fn retry(wait: Duration, out: &mut String) {
+pub(crate) fn retry(wait: Duration, out: &mut String) {
     write_field(out, "retry", format_args!("{}", wait.as_millis()));
 }
 

@@ -44,7 +44,7 @@ mod batch;
 mod chunk;
 mod cut;
 mod flush_timer;
-pub mod frame;
+pub(crate) mod frame;
 mod merge;
 mod producer;
 mod ready_list;
@@ -67,14 +67,14 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-pub use chunk::{Chunk, ChunkBuffer};
+pub(crate) use chunk::{Chunk, ChunkBuffer};
 pub(crate) use cut::Cut;
-pub use flush_timer::FlushTimer;
+pub(crate) use flush_timer::FlushTimer;
 pub(crate) use frame::Encoding;
-pub use producer::Producer;
-pub use stats::BrokerStats;
+pub(crate) use producer::Producer;
+pub(crate) use stats::BrokerStats;
 pub(crate) use stats::DeliveryCounts;
-pub use subscription::{Delivery, Subscription};
+pub(crate) use subscription::{Delivery, Subscription};
 #[cfg(test)]
 pub(crate) use write_group::SUBSCRIBERS_MIN;
 pub(crate) use write_group::Sink;
@@ -88,24 +88,24 @@ use crate::mercure::StreamFilter;
 
 /// Limits of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BrokerOptions {
+pub(crate) struct BrokerOptions {
     /// The flush timeout: how long a message waits for subscribers that are still writing the last batch. A longer
     /// timeout gives popular topics larger batches, but a connection that stalls delays the other subscribers once by
     /// this time.
-    pub flush_timeout: Duration,
+    pub(crate) flush_timeout: Duration,
     /// How long the broker waits to collect a larger batch, as a multiple of the time that subscribers took to write
     /// the last batch. The delay is skipped if it would exceed [`Self::flush_timeout`]. A write costs nearly the same for
     /// one event as for a hundred, so with a hundred subscribers and thousands of messages a second it pays to wait.
-    pub delay_factor: u32,
+    pub(crate) delay_factor: u32,
     /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to
     /// nothing.
-    pub batch_bytes_max: usize,
+    pub(crate) batch_bytes_max: usize,
     /// The bytes that a log keeps for subscribers that are catching up. The same amount of pending bytes forces a
     /// flush. While less than half of the budget is in use, the log of a pattern keeps this much for each of up to 64
     /// topics.
-    pub ring_bytes_max: usize,
+    pub(crate) ring_bytes_max: usize,
     /// The memory budget for the buffered events of all topics together, however many subscribers have stalled.
-    pub budget_bytes_max: usize,
+    pub(crate) budget_bytes_max: usize,
 }
 
 impl Default for BrokerOptions {
@@ -122,7 +122,7 @@ impl Default for BrokerOptions {
 
 /// Creates subscriptions. Cheap to clone.
 #[derive(Clone)]
-pub struct Broker {
+pub(crate) struct Broker {
     inner: Arc<Inner>,
 }
 
@@ -161,7 +161,7 @@ impl BrokerShared {
 impl Broker {
     /// A broker at position zero, with its producer handle and its background task, which the caller runs.
     #[must_use]
-    pub fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Producer, FlushTimer) {
+    pub(crate) fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Producer, FlushTimer) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let shared = Arc::new(BrokerShared {
             epoch,
@@ -192,27 +192,27 @@ impl Broker {
 
     /// The position up to which all events are available to subscriptions.
     #[must_use]
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         self.inner.shared.position()
     }
 
     /// Whether a delivery that ends at `position` may include a message that ends its topic.
     #[must_use]
-    pub fn may_include_final_message(&self, position: Position) -> bool {
+    pub(crate) fn may_include_final_message(&self, position: Position) -> bool {
         position.get() <= self.inner.shared.last_final_message_position.load(Ordering::Acquire)
     }
 
     /// The number of subscriptions to a topic, by name or by pattern. Once patterns with 512 different wildcard layouts
     /// are in use, subscriptions to long patterns with further layouts are not counted.
     #[must_use]
-    pub fn subscribers(&self, topic: &TopicName) -> usize {
+    pub(crate) fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)
     }
 
     /// The publish-to-delivery latency of the oldest message in each delivered batch. It has millisecond resolution,
     /// and compares the leader's clock with this node's clock.
     #[must_use]
-    pub fn delivery_latency(&self) -> DurationHistogram {
+    pub(crate) fn delivery_latency(&self) -> DurationHistogram {
         self.inner.shared.counters.delivery_latency.clone()
     }
 
@@ -221,7 +221,7 @@ impl Broker {
     }
 
     #[must_use]
-    pub fn stats(&self) -> BrokerStats {
+    pub(crate) fn stats(&self) -> BrokerStats {
         self.inner.shared.counters.snapshot(self.inner.registry.log_count())
     }
 }

@@ -17,7 +17,7 @@ use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
 
 /// The producer handle of a broker. There is only one, since calls must come in Raft log order.
-pub struct Producer {
+pub(crate) struct Producer {
     inner: Arc<Inner>,
     /// The buffer in which events are encoded.
     frame: String,
@@ -103,7 +103,7 @@ impl Producer {
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state.
     /// Every subscription is told that it lags ([`super::Delivery::Behind`]), and reads from the new state.
-    pub fn reset(&mut self, position: Position) {
+    pub(crate) fn reset(&mut self, position: Position) {
         let mut wakers = Vec::new();
         let (evicted, logs) = self.inner.registry.reset(position);
         for log in logs {

@@ -8,24 +8,24 @@ use crate::histogram::DurationHistogram;
 
 /// The broker's counters since startup, and some current values. The fields are not read at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BrokerStats {
+pub(crate) struct BrokerStats {
     /// Open subscriptions.
-    pub subscriptions: u64,
+    pub(crate) subscriptions: u64,
     /// Current in-memory logs: one for each name or pattern with subscribers, in each payload format.
-    pub logs: u64,
+    pub(crate) logs: u64,
     /// Current size of the batches buffered for subscriptions that have not taken them, with their indexes.
-    pub kept_bytes: u64,
+    pub(crate) kept_bytes: u64,
     /// Batches flushed (released to subscribers).
-    pub batches: u64,
+    pub(crate) batches: u64,
     /// The number of SSE events flushed to subscribers. An event counts once for each name or pattern and payload
     /// format, however many subscriptions read it.
-    pub frames: u64,
+    pub(crate) frames: u64,
     /// Flushes forced by a timeout or the size limit while some subscribers were still writing.
-    pub rounds_cut: u64,
-    pub delivered_frames: u64,
-    pub delivered_bytes: u64,
+    pub(crate) rounds_cut: u64,
+    pub(crate) delivered_frames: u64,
+    pub(crate) delivered_bytes: u64,
     /// How often a subscription fell behind the buffered batches.
-    pub behind: u64,
+    pub(crate) behind: u64,
 }
 
 /// Running totals of what subscribers have been sent.

@@ -24,7 +24,7 @@ use crate::mercure::StreamFilter;
 
 /// The result of reading from a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Delivery {
+pub(crate) enum Delivery {
     /// Complete SSE frames, ready to be written. Subscribers of one name or pattern share the same bytes.
     Frames {
         /// One batch of frames. If more batches are ready, the next call returns immediately.
@@ -41,7 +41,7 @@ pub enum Delivery {
 /// A cursor into the logs of the selected names and patterns. An idle subscription to one log takes 80 bytes. A
 /// subscription to several logs takes about 400 bytes plus 60 per log. These sizes don't depend on how much is
 /// published, or to how many topics.
-pub struct Subscription {
+pub(crate) struct Subscription {
     inner: Arc<Inner>,
     source: LogSource,
     /// The node-local number of the event after which the next delivery begins.
@@ -100,12 +100,12 @@ impl Subscription {
 
     /// The subscription delivers the events after this position. Earlier events must be read from history.
     #[must_use]
-    pub fn start_position(&self) -> Position {
+    pub(crate) fn start_position(&self) -> Position {
         self.start_position
     }
 
     /// Waits for the next frames. This method is cancel-safe: dropping its future loses no frames.
-    pub async fn next(&mut self) -> Delivery {
+    pub(crate) async fn next(&mut self) -> Delivery {
         poll_fn(|context| self.poll_next(context)).await
     }
 
@@ -123,7 +123,7 @@ impl Subscription {
     }
 
     /// Polls for the next frames. This is the poll-based form of [`Self::next`].
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Delivery> {
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Delivery> {
         if self.is_behind {
             return Poll::Ready(Delivery::Behind);
         }
@@ -154,7 +154,7 @@ impl Subscription {
 
     /// A position from which a client may resume without missing anything, for subscriptions that had no message for a
     /// while. `None` if there is something to deliver.
-    pub fn resume_position(&mut self) -> Option<Position> {
+    pub(crate) fn resume_position(&mut self) -> Option<Position> {
         // The position is read before the logs are checked. A frame that arrives in between can then never be skipped.
         let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
@@ -167,7 +167,7 @@ impl Subscription {
 
     /// Restarts the subscription after [`Delivery::Behind`]. Deliveries continue after the returned position, and the
     /// events up to it must be read from history.
-    pub fn resubscribe(&mut self) -> Position {
+    pub(crate) fn resubscribe(&mut self) -> Position {
         let StartPoint { serial, position } = self.inner.registry.last_routed();
         self.serial = serial;
         self.position = position;

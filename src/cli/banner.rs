@@ -27,7 +27,7 @@ pub(super) fn print(started: &StartupReport) {
 
 /// Shows the addresses of a node, and what to try next.
 #[must_use]
-pub fn banner(started: &StartupReport) -> String {
+fn banner(started: &StartupReport) -> String {
     let StartupReport {
         version, cluster, node, url, peer, data_dir, serves_tls, asks_for_tokens: requires_auth, ..
     } = started;
@@ -77,4 +77,39 @@ In another terminal, create the topic and publish to it:
 
 "
     )
+}
+
+#[cfg(test)]
+#[path = "../../tests/it/support/golden.rs"]
+mod golden;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::NodeId;
+
+    #[test]
+    fn the_banner_suggests_what_to_try_next() {
+        let advertised = StartupReport {
+            version: "1.2.3".to_owned(),
+            pid: 4,
+            cluster: "0192f0c1-7a5e-7cc0-9d8a-0b6a3c2d1e0f".to_owned(),
+            node: NodeId::new(1),
+            listen: "0.0.0.0:7375".parse().expect("an address"),
+            url: "https://events.example".to_owned(),
+            peer_listen: "10.0.0.5:7376".parse().expect("an address"),
+            peer: "10.0.0.5:7376".to_owned(),
+            data_dir: "/var/lib/repl".into(),
+            serves_tls: false,
+            asks_for_tokens: false,
+        };
+        golden::check("banner.txt", &banner(&advertised));
+        let with_tokens = StartupReport { asks_for_tokens: true, ..advertised.clone() };
+        golden::check("banner-tokens.txt", &banner(&with_tokens));
+        let encrypted = StartupReport { serves_tls: true, ..advertised.clone() };
+        golden::check("banner-tls.txt", &banner(&encrypted));
+        // The URL is on loopback although the node listens on all interfaces, so other machines can't use it.
+        let everywhere = StartupReport { url: "http://127.0.0.1:7375".to_owned(), ..advertised };
+        golden::check("banner-everywhere.txt", &banner(&everywhere));
+    }
 }

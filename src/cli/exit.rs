@@ -24,7 +24,7 @@ pub(super) const GAP: u8 = 8;
 /// `repl check` can't determine the state. It also uses this code in place of [`USAGE_ERROR`].
 pub(super) const UNKNOWN: u8 = 3;
 
-pub const EXIT_CODES: [(u8, &str); 8] = [
+pub(crate) const EXIT_CODES: [(u8, &str); 8] = [
     (DONE, "success, or a graceful shutdown"),
     (FAILED, "failure"),
     (USAGE_ERROR, "invalid command line, environment variable, file or input"),

@@ -41,9 +41,8 @@ use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
-pub use banner::banner;
 use clap::error::{ContextKind, ContextValue};
-pub use exit::EXIT_CODES;
+pub(crate) use exit::EXIT_CODES;
 
 use self::exit::UsageError;
 use self::output::CommandOutput;

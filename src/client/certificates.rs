@@ -14,11 +14,11 @@ const PEER_METRIC: &str = "repl_peer_certificate_expiry_timestamp_seconds ";
 
 /// When the certificates of a server expire, if it has any.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Certificates {
+pub(crate) struct Certificates {
     /// The certificate of the client port, which may be a proxy's.
-    pub of_clients: Option<Timestamp>,
+    pub(crate) of_clients: Option<Timestamp>,
     /// The certificate of the peer port, which only operators (`admin` tokens) can see.
-    pub of_peers: Option<Timestamp>,
+    pub(crate) of_peers: Option<Timestamp>,
 }
 
 impl Client {
@@ -26,7 +26,7 @@ impl Client {
     ///
     /// # Errors
     /// There is no valid response in time.
-    pub async fn certificates(&self, include_peer: bool) -> Result<Certificates, ClientError> {
+    pub(crate) async fn certificates(&self, include_peer: bool) -> Result<Certificates, ClientError> {
         let certificates = async {
             let server = self.server();
             let route = if include_peer { "/metrics" } else { "/livez" };

@@ -9,6 +9,7 @@ use super::{Server, TlsFault};
 
 /// Why a request failed, or a stream ended.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// The options can't be used, such as an invalid certificate.
     #[error("can't set up the client")]
@@ -103,13 +104,13 @@ impl ClientError {
 
     /// The invalid line of the body, counted from 1.
     #[must_use]
-    pub fn line(&self) -> Option<usize> {
+    pub(crate) fn line(&self) -> Option<usize> {
         if let Self::Problem { line, .. } = self { *line } else { None }
     }
 
     /// The problem with TLS, if that is the cause.
     #[must_use]
-    pub fn tls_fault(&self) -> Option<TlsFault> {
+    pub(crate) fn tls_fault(&self) -> Option<TlsFault> {
         if let Self::Unanswered { source, .. } = self { TlsFault::of(source) } else { None }
     }
 

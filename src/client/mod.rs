@@ -34,20 +34,19 @@ pub use reqwest::{Method, header};
 use self::attempts::Attempts;
 pub(crate) use self::batch::Atomic;
 use self::batch::Batches;
-pub use self::certificates::Certificates;
+pub(crate) use self::certificates::Certificates;
 pub use self::error::ClientError;
 use self::policy::RequestKind;
 use self::response::read_object;
 use self::retry::{Contact, Retry};
 pub use self::server::{Server, ServerError};
 pub(crate) use self::start::Start;
-pub use self::status_stream::{StatusEvent, StatusStream};
+pub(crate) use self::status_stream::{StatusEvent, StatusStream};
 pub(crate) use self::subscription::Step;
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;
 // Why a TLS handshake failed.
-#[doc(inline)]
-pub use crate::tls::TlsFault;
+pub(crate) use crate::tls::TlsFault;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -89,6 +88,7 @@ pub struct Client {
 
 /// Whether a request can be repeated without a further effect. If not, it is only retried if it was certainly not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Idempotent {
     /// Idempotent: repeating it has the same effect as sending it once.
     Same,
@@ -129,7 +129,7 @@ impl Client {
 
     /// Sets a function that is called once for each request that is retried for longer than a second.
     #[must_use]
-    pub fn with_retry_callback(self, on_retry: fn(&ClientError)) -> Self {
+    pub(crate) fn with_retry_callback(self, on_retry: fn(&ClientError)) -> Self {
         Self { on_retry, ..self }
     }
 
@@ -196,7 +196,7 @@ impl Client {
     ///
     /// # Errors
     /// The server refused the request, or didn't respond in time.
-    pub async fn get_once(&self, route: &str) -> Result<Value, ClientError> {
+    pub(crate) async fn get_once(&self, route: &str) -> Result<Value, ClientError> {
         self.with_deadline(Attempts::new(self).fetch(Method::GET, route, |request| request, Some)).await
     }
 
@@ -234,13 +234,13 @@ impl Client {
     /// # Panics
     /// There are no servers.
     #[must_use]
-    pub fn server(&self) -> Server {
+    pub(crate) fn server(&self) -> Server {
         self.servers.lock().first().expect("at least one").clone()
     }
 
     /// Adds servers that the cluster advertises, for failover. Ignored if there is a token, which must only be sent to
     /// the configured servers.
-    pub fn add_servers(&self, others: impl IntoIterator<Item = Server>) {
+    pub(crate) fn add_servers(&self, others: impl IntoIterator<Item = Server>) {
         if self.token.is_some() {
             return;
         }

@@ -17,7 +17,7 @@ const ROUTE: &str = "/console/feed";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
-pub enum StatusEvent {
+pub(crate) enum StatusEvent {
     /// The state of the cluster, its topics and the server.
     Sample(Value),
     /// The connection is lost; the next server is tried.
@@ -26,7 +26,7 @@ pub enum StatusEvent {
 
 /// Samples from one server at a time.
 #[derive(Debug)]
-pub struct StatusStream<'a> {
+pub(crate) struct StatusStream<'a> {
     stream: Option<Stream>,
     samples: VecDeque<Value>,
     failover: Failover<'a>,
@@ -35,7 +35,7 @@ pub struct StatusStream<'a> {
 impl Client {
     /// Subscribes to the samples. Does not connect yet.
     #[must_use]
-    pub fn feed(&self) -> StatusStream<'_> {
+    pub(crate) fn feed(&self) -> StatusStream<'_> {
         StatusStream { stream: None, samples: VecDeque::new(), failover: Failover::new(self) }
     }
 }
@@ -45,7 +45,7 @@ impl StatusStream<'_> {
     ///
     /// # Errors
     /// A server refuses the request, or none responds within the [retry timeout](super::Options::patience).
-    pub async fn next(&mut self) -> Result<StatusEvent, ClientError> {
+    pub(crate) async fn next(&mut self) -> Result<StatusEvent, ClientError> {
         loop {
             if let Some(sample) = self.samples.pop_front() {
                 return Ok(StatusEvent::Sample(sample));

@@ -25,6 +25,7 @@ const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[non_exhaustive]
 pub struct Message {
     /// Also the cursor to resume after this message.
     pub id: String,
@@ -47,6 +48,7 @@ pub struct Message {
 }
 
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Event {
     Message(Box<Message>),
     /// All stored messages have been sent.

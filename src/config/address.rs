@@ -14,7 +14,7 @@ use crate::text::SecretUrl;
 
 /// A node's peer address: a host, and a port if it is not the default.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct PeerAddress {
+pub(crate) struct PeerAddress {
     host: String,
     port: Option<u16>,
 }
@@ -22,20 +22,20 @@ pub struct PeerAddress {
 impl PeerAddress {
     /// The host: a name, or an IP address without brackets.
     #[must_use]
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
     /// Formats the address as `host:port`. Uses `port` if the address has no port of its own.
     #[must_use]
-    pub fn with_port(&self, port: u16) -> String {
+    pub(crate) fn with_port(&self, port: u16) -> String {
         let port = self.port.unwrap_or(port);
         if self.host.contains(':') { format!("[{}]:{port}", self.host) } else { format!("{}:{port}", self.host) }
     }
 
     /// Whether the host is this machine.
     #[must_use]
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.host == "localhost" || self.host.parse().is_ok_and(is_loopback)
     }
 }
@@ -68,7 +68,7 @@ impl ParseValue for PeerAddress {
 
 /// Where to find the cluster to join.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub enum JoinTarget {
+pub(crate) enum JoinTarget {
     /// The node at this address, or the nodes at each address of this name.
     Peer(PeerAddress),
     /// The nodes in the SRV records of this name.
@@ -78,7 +78,7 @@ pub enum JoinTarget {
 impl JoinTarget {
     /// Whether the target is an address of this machine.
     #[must_use]
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Peer(peer) if peer.is_local())
     }
 }
@@ -115,7 +115,7 @@ impl ParseValue for JoinTarget {
 
 /// The address that a node advertises to clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub enum Advertised {
+pub(crate) enum Advertised {
     /// A complete URL, without a trailing slash.
     Url(String),
     Host(PeerAddress),
@@ -124,7 +124,7 @@ pub enum Advertised {
 impl Advertised {
     /// Returns the advertised URL. A bare host is completed with `scheme`, and with `port` if it has no port.
     #[must_use]
-    pub fn url(&self, scheme: &str, port: u16) -> String {
+    pub(crate) fn url(&self, scheme: &str, port: u16) -> String {
         match self {
             Self::Url(url) => url.clone(),
             Self::Host(host) => format!("{scheme}://{}", host.with_port(port)),
@@ -146,12 +146,12 @@ impl ParseValue for Advertised {
 
 /// The URL of an OpenTelemetry collector. May be without TLS, since no user data is sent there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct CollectorUrl(String);
+pub(crate) struct CollectorUrl(String);
 
 impl CollectorUrl {
     /// The URL that takes traces by OTLP.
     #[must_use]
-    pub fn traces(&self) -> String {
+    pub(crate) fn traces(&self) -> String {
         format!("{}/v1/traces", self.0)
     }
 }
@@ -168,11 +168,11 @@ impl ParseValue for CollectorUrl {
 /// The URL of a JWKS. Needs TLS unless it is on this machine: anyone who could change the keys in transit could create
 /// tokens.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct JwksUrl(pub(crate) SecretUrl<String>);
+pub(crate) struct JwksUrl(pub(crate) SecretUrl<String>);
 
 impl JwksUrl {
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.0.expose()
     }
 }
@@ -194,11 +194,11 @@ fn is_confidential(url: &Url) -> bool {
 
 /// The forward-auth URL: the application's endpoint that authenticates a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct AuthUrl(pub(crate) SecretUrl);
+pub(crate) struct AuthUrl(pub(crate) SecretUrl);
 
 impl AuthUrl {
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.0.expose().as_str()
     }
 
@@ -232,11 +232,11 @@ impl ParseValue for WebhookUrl {
 /// The name of a request header that can be forwarded. Headers that control the connection or the body's framing are
 /// excluded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct HeaderName(String);
+pub(crate) struct HeaderName(String);
 
 impl HeaderName {
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -258,7 +258,7 @@ impl ParseValue for HeaderName {
 /// One or more public URLs of the Mercure hub (`--mercure-audience`). This type wraps the list because changing the
 /// setting's type to a `Vec` would break the crate's public API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct AudienceUrl(Vec<HttpUrl>);
+pub(crate) struct AudienceUrl(Vec<HttpUrl>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 struct HttpUrl(String);
@@ -266,7 +266,7 @@ struct HttpUrl(String);
 impl AudienceUrl {
     /// Returns the first URL.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.all().next().unwrap_or_default()
     }
 
@@ -312,12 +312,12 @@ impl ParseValue for OriginPattern {
 /// - `null`, for pages without an origin (local files and sandboxed frames);
 /// - `*`, for all origins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct CorsOrigin(String);
+pub(crate) struct CorsOrigin(String);
 
 impl CorsOrigin {
     /// Returns the origin in lower case.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }

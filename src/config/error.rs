@@ -10,6 +10,7 @@ use super::{CONFIG, SETTINGS, SecretError, Setting, secret_advice, stray};
 /// Why settings are refused: where the error is, and what to do about it. `name` is the setting as it was given: a
 /// flag, a variable, or a line of the file.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ConfigError {
     #[error("can't read the configuration file {}", path.display())]
     FileUnreadable {

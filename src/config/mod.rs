@@ -33,9 +33,9 @@ mod value;
 use std::ffi::OsString;
 use std::path::Path;
 
-pub(crate) use address::WebhookUrl;
-pub use address::{
+pub(crate) use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
+    WebhookUrl,
 };
 pub(crate) use alternatives::{Alternatives, alternatives};
 use environment::Variable;
@@ -43,12 +43,15 @@ pub use error::ConfigError;
 pub(crate) use inputs::{TOKEN_SECRET, content, placeholder_warning, secret_advice, secret_warning};
 pub(crate) use redaction::{redacted, stray};
 pub use schema::{Fallback, Kind, Setting};
-pub use secret::{ClusterSecret, SecretError};
-pub use settings::{CONFIG, Config, SETTINGS, reachable};
-pub use sources::{Origin, Sources};
+pub(crate) use secret::ClusterSecret;
+pub use secret::SecretError;
+pub(crate) use settings::reachable;
+pub use settings::{CONFIG, Config, SETTINGS};
+pub(crate) use sources::{Origin, Sources};
 pub(crate) use table_name::TableName;
-pub use template::template;
-pub use types::{LogFormat, Size, duration, size};
+pub(crate) use template::template;
+pub use types::LogFormat;
+pub(crate) use types::{Size, duration, size};
 pub(crate) use value::switch;
 
 impl Config {
@@ -67,7 +70,7 @@ impl Config {
     ///
     /// # Errors
     /// All invalid values, or, if each value is valid, the first that conflicts with another.
-    pub fn load_reporting_all_errors(
+    pub(crate) fn load_reporting_all_errors(
         flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Vec<ConfigError>> {

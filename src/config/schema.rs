@@ -5,6 +5,7 @@ use super::value::Value;
 
 /// A row of the table of settings.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Setting {
     /// The name of the field that holds the value: `data_dir`.
     pub field: &'static str,
@@ -20,6 +21,7 @@ pub struct Setting {
 
 /// How many values a setting takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Kind {
     /// `true` or `false`; a flag alone means `true`.
     Switch,
@@ -31,6 +33,7 @@ pub enum Kind {
 
 /// The default of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Fallback {
     Value(&'static str),
     /// The setting has no default value. Holds the help text that says what happens if it is left unset.

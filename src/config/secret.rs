@@ -14,10 +14,11 @@ use crate::text::{Input, Placeholders, PublicText};
 
 /// The secret that nodes authenticate each other with. Never printed and never sent.
 #[derive(Clone, PartialEq, Eq)]
-pub struct ClusterSecret(Vec<u8>);
+pub(crate) struct ClusterSecret(Vec<u8>);
 
 /// Why a file can't be used as the cluster secret.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum SecretError {
     #[error("can't read the cluster secret file {}", path.display())]
     Unreadable {
@@ -43,10 +44,10 @@ pub enum SecretError {
 
 impl ClusterSecret {
     /// The minimum length. Sixteen random bytes (128 bits) can't be guessed.
-    pub const LEN_BYTES_MIN: usize = 16;
+    pub(crate) const LEN_BYTES_MIN: usize = 16;
 
     /// The maximum length. A larger file is almost certainly the wrong file.
-    pub const LEN_BYTES_MAX: usize = 4096;
+    pub(crate) const LEN_BYTES_MAX: usize = 4096;
 
     /// Reads a secret without surrounding whitespace, since editors add a line feed. If every user of the machine can read
     /// the file, logs a warning but uses it: it may be on a mount whose permissions can't be changed.
@@ -54,7 +55,7 @@ impl ClusterSecret {
     /// # Errors
     /// The file can't be read, or its content is too short, too long, a public key or an unresolved reference to a
     /// vault. Placeholders are accepted here, since the node's settings decide whether they are allowed.
-    pub fn read(path: &Path) -> Result<Self, SecretError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
         Self::from_input(&Input::file(path), Placeholders::Allowed)
     }
 
@@ -84,7 +85,7 @@ impl ClusterSecret {
     }
 
     #[must_use]
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }

@@ -10,7 +10,7 @@ use crate::text::{HIDDEN, Input, Lookalike};
 
 /// Where the value of a setting came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     Flag,
     Environment,
     File {
@@ -24,7 +24,7 @@ pub enum Origin {
 impl Origin {
     /// Names the setting as it is spelt in this source, for error messages.
     #[must_use]
-    pub fn name(&self, setting: &Setting) -> String {
+    pub(crate) fn name(&self, setting: &Setting) -> String {
         match self {
             Self::Flag => setting.flag(),
             Self::Environment => setting.variable(),
@@ -36,7 +36,7 @@ impl Origin {
 
 /// The settings that were configured, as text, each with its origin.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Sources {
+pub(crate) struct Sources {
     texts: BTreeMap<&'static str, (Origin, Vec<String>)>,
     /// The values that a source of higher precedence has overridden, each with its setting's field.
     overridden: Vec<(&'static str, Origin, Vec<String>)>,
@@ -65,13 +65,13 @@ pub(super) enum Ignored {
 
 impl Sources {
     #[must_use]
-    pub fn origin(&self, setting: &Setting) -> Origin {
+    pub(crate) fn origin(&self, setting: &Setting) -> Origin {
         self.texts.get(setting.field).map_or(Origin::Default, |(origin, _)| origin.clone())
     }
 
     /// The value of a setting as it was written, or its default.
     #[must_use]
-    pub fn texts(&self, setting: &Setting) -> Vec<String> {
+    pub(crate) fn texts(&self, setting: &Setting) -> Vec<String> {
         match (self.texts.get(setting.field), setting.fallback) {
             (Some((_, raw_values)), _) => raw_values.clone(),
             (None, Fallback::Value(text)) => vec![text.to_owned()],
@@ -81,7 +81,7 @@ impl Sources {
 
     /// Like [`Self::texts`], with lists split into their items.
     #[must_use]
-    pub fn values(&self, setting: &Setting) -> Vec<String> {
+    pub(crate) fn values(&self, setting: &Setting) -> Vec<String> {
         let raw_values = self.texts(setting);
         match setting.kind {
             Kind::Many(_) => value::items(&raw_values).map(str::to_owned).collect(),
@@ -189,7 +189,7 @@ impl Sources {
 
     /// The error for a value that another module rejects, such as an invalid log filter.
     #[must_use]
-    pub fn invalid_value(&self, setting: &Setting, text: &str, mut reason: String) -> ConfigError {
+    pub(crate) fn invalid_value(&self, setting: &Setting, text: &str, mut reason: String) -> ConfigError {
         let is_split = self.texts(setting).iter().any(|whole| whole.contains('@') && whole.contains(text));
         let shown = redaction::invalid(setting, text, is_split);
 

@@ -18,7 +18,7 @@ const WIDTH: usize = 110;
 
 /// A configuration file that explains every setting, and changes none.
 #[must_use]
-pub fn template() -> String {
+pub(crate) fn template() -> String {
     let mut text = HEAD.to_owned();
     let mut group = "";
     for setting in SETTINGS.iter().filter(|setting| setting.group != Setting::HIDDEN) {

@@ -73,7 +73,7 @@ impl ParseValue for IpNet {
 ///
 /// # Errors
 /// What is wrong with the text, such as "is not a duration …".
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Duration::parse_or_explain(text)
 }
 
@@ -98,16 +98,16 @@ impl ParseValue for Duration {
 
 /// A number of bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Size(u64);
+pub(crate) struct Size(u64);
 
 impl Size {
     #[must_use]
-    pub const fn new(bytes: u64) -> Self {
+    pub(crate) const fn new(bytes: u64) -> Self {
         Self(bytes)
     }
 
     #[must_use]
-    pub const fn bytes(self) -> u64 {
+    pub(crate) const fn bytes(self) -> u64 {
         self.0
     }
 }
@@ -116,7 +116,7 @@ impl Size {
 ///
 /// # Errors
 /// What is wrong with the text, such as "is not a number of bytes …".
-pub fn size(text: &str) -> Result<Size, String> {
+pub(crate) fn size(text: &str) -> Result<Size, String> {
     Size::parse_or_explain(text)
 }
 
@@ -141,6 +141,7 @@ impl ParseValue for Size {
 
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+#[non_exhaustive]
 pub enum LogFormat {
     /// [`Self::Text`] on a terminal, else [`Self::Json`].
     Auto,

@@ -21,7 +21,7 @@ use crate::domain::{NodeId, majority};
 
 /// An operator's command to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AdminCommand {
+pub(crate) enum AdminCommand {
     /// Makes a learner a voter.
     Promote { node: NodeId },
     /// Removes a node permanently, whether or not it is running.
@@ -40,7 +40,7 @@ pub enum AdminCommand {
 /// Why a command was refused. Nothing has changed, except that the outcome may be unknown after `Busy`, and the command
 /// itself may have moved the leadership before `NotLeader`.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AdminCommandRefused {
+pub(crate) enum AdminCommandRefused {
     #[error("this node is not the leader")]
     NotLeader,
     #[error("no member of the cluster has the id {node}")]

@@ -165,7 +165,7 @@ impl Drop for WaitingCallers {
 ///
 /// Measured with 64 publishers. One node: 35 commands in an entry instead of 15, and a third less CPU time for each.
 /// Three nodes, batches that followers forward to the leader: 22 commands instead of 14.
-pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_request_bytes: usize) {
+pub(crate) async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_request_bytes: usize) {
     let mut waiting = queue.len();
     for _ in 0..COALESCE_YIELDS_MAX {
         if (waiting + 1) * first_request_bytes >= TARGET_BATCH_BYTES {

@@ -26,19 +26,19 @@ const SUCCESSOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What this node knows about the leader and the commit index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
+pub(crate) struct Leadership {
     /// Raft's current term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The leader, as far as known. A node that is partitioned still reports the last one.
-    pub leader: Option<NodeId>,
+    pub(crate) leader: Option<NodeId>,
     /// The last entry known to be committed.
-    pub committed: Option<u64>,
+    pub(crate) committed: Option<u64>,
     /// This node's last entry.
-    pub last: Option<u64>,
+    pub(crate) last: Option<u64>,
     /// The last entry that was purged from this node's log.
-    pub purged: Option<u64>,
+    pub(crate) purged: Option<u64>,
     /// Whether consensus has stopped permanently.
-    pub stopped: bool,
+    pub(crate) stopped: bool,
 }
 
 impl From<&Metrics> for Leadership {
@@ -57,7 +57,7 @@ impl From<&Metrics> for Leadership {
 impl Consensus {
     /// The leader, as far as this node knows.
     #[must_use]
-    pub fn leader(&self) -> Option<(NodeId, ClusterNode)> {
+    pub(crate) fn leader(&self) -> Option<(NodeId, ClusterNode)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
@@ -67,19 +67,19 @@ impl Consensus {
 
     /// Whether this node is the leader, as far as it knows.
     #[must_use]
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().current_leader == Some(self.inner.node)
     }
 
     #[must_use]
-    pub fn leadership(&self) -> Leadership {
+    pub(crate) fn leadership(&self) -> Leadership {
         Leadership::from(&*self.inner.raft.metrics().borrow_watched())
     }
 
     /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an
     /// append, or, if this node is the leader, a majority has responded.
     #[must_use]
-    pub fn has_leader_contact(&self) -> bool {
+    pub(crate) fn has_leader_contact(&self) -> bool {
         self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
     }
 
@@ -109,7 +109,7 @@ impl Consensus {
 
     /// Waits until `done` returns true. It is called after each change of Raft's state. Returns `false` if consensus
     /// has ended first.
-    pub async fn wait(&self, mut done: impl FnMut(&Leadership) -> bool) -> bool {
+    pub(crate) async fn wait(&self, mut done: impl FnMut(&Leadership) -> bool) -> bool {
         let mut metrics = self.inner.raft.metrics();
         loop {
             if done(&Leadership::from(&*metrics.borrow_and_update())) {
@@ -146,7 +146,7 @@ impl Consensus {
     /// Transfers leadership to the voter with the most entries, if this node is the leader and there are other voters,
     /// and waits until it has taken over. Does nothing without a majority, since then no other node could become the
     /// leader.
-    pub async fn transfer_leadership(&self) {
+    pub(crate) async fn transfer_leadership(&self) {
         if self.is_leader() && self.has_leader_contact() && !is_only_voter(&self.inner.raft.metrics().borrow_watched())
         {
             self.step_down().await;

@@ -30,7 +30,7 @@ use crate::state::{Command, Reply};
 
 /// The maximum number of voters. More voters would make every publish wait for more disks. Learners scale reads
 /// instead.
-pub const VOTERS_MAX: usize = 5;
+pub(crate) const VOTERS_MAX: usize = 5;
 
 /// Maximum lag, in entries, at which a learner is promoted to voter. It closes such a gap quickly.
 pub(super) const CAUGHT_UP_LAG_ENTRIES_MAX: u64 = 64;

@@ -57,33 +57,32 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
-pub use self::admin_command::{AdminCommand, AdminCommandRefused};
+pub(crate) use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
-pub use self::codec::CodecError;
+pub(crate) use self::codec::CodecError;
 pub(crate) use self::disk::backup_origin::BackupOrigin;
-pub use self::disk::checkpoint::CheckpointOptions;
+pub(crate) use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};
 use self::disk::exports::{SnapshotExports, Verification};
 use self::disk::log_storage::LogStorage;
-pub use self::disk::new_cluster::{
+pub(crate) use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
 pub(crate) use self::disk::plan::{FreeSpace, Headroom};
 use self::disk::receiver::SnapshotReceiver;
-pub use self::disk::recovery::{Recovered, RecoveryError, recover};
-pub(crate) use self::disk::recovery::{open_log, recover_reporting_disk_full};
+pub(crate) use self::disk::recovery::{Recovered, RecoveryError, open_log, recover, recover_reporting_disk_full};
 pub(crate) use self::disk::redundancy::MajorityCopy;
-pub use self::disk::replica::{CheckpointError, Progress, Replica};
+pub(crate) use self::disk::replica::{CheckpointError, Progress, Replica};
 pub(crate) use self::disk::rescue::{RecoveryDataLoss, Rescue};
 pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
-pub use self::disk::upkeep::CompactionError;
+pub(crate) use self::disk::upkeep::CompactionError;
 use self::disk::upkeep::MaintenanceLoop;
-pub use self::divergence::HistoryDiverged;
+pub(crate) use self::divergence::HistoryDiverged;
 pub(crate) use self::ephemeral::SilentNodeTracker;
-pub use self::leadership::Leadership;
-pub use self::membership::VOTERS_MAX;
-pub use self::options::{Options, Timing};
+pub(crate) use self::leadership::Leadership;
+pub(crate) use self::membership::VOTERS_MAX;
+pub(crate) use self::options::{Options, Timing};
 use self::proposer::Proposer;
 pub(crate) use self::revocations::{RevocationSignal, RevocationWatch};
 pub(crate) use self::send_window::{Pacing, SendWindow};
@@ -94,10 +93,11 @@ use self::timing::runtime::RaftInstant;
 pub(crate) use self::timing::stalls::longest_recent_stall;
 use self::transport::latency::NetworkLatency;
 use self::transport::network::Network;
-pub use self::transport::peers::Peers;
+pub(crate) use self::transport::peers::Peers;
 use self::transport::piggyback::CommitPiggyback;
 pub(crate) use self::transport::{call, wire};
-pub use self::types::{ClusterNode, ProposeError};
+pub use self::types::ClusterNode;
+pub(crate) use self::types::ProposeError;
 use self::types::{LogId, NodeKind, Raft, RaftNode};
 // Why the cluster rejects a node.
 pub use self::transport::wire::Expelled;
@@ -112,6 +112,7 @@ use crate::task::{Panic, Supervisor};
 
 /// Consensus could not be started.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum StartError {
     #[error(transparent)]
     Diverged(HistoryDiverged),
@@ -126,6 +127,7 @@ pub enum StartError {
 
 /// Why a node has stopped permanently. Acknowledged writes are on its disk, if that is readable.
 #[derive(Clone, Debug, Error)]
+#[non_exhaustive]
 pub enum Fault {
     #[error(transparent)]
     Log(LogFailure),
@@ -143,7 +145,7 @@ pub enum Fault {
 
 /// This node's part in consensus. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Consensus {
+pub(crate) struct Consensus {
     inner: Arc<Inner>,
 }
 
@@ -182,7 +184,7 @@ struct Inner {
 
 /// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     Leader,
     /// A voter that is not the leader.
     Follower,
@@ -352,7 +354,7 @@ impl Consensus {
 
     /// The state that this node has applied.
     #[must_use]
-    pub fn replica(&self) -> &Replica {
+    pub(crate) fn replica(&self) -> &Replica {
         &self.inner.replica
     }
 
@@ -364,41 +366,41 @@ impl Consensus {
 
     /// Commit latency: the time from a command's arrival at the leader until it was applied.
     #[must_use]
-    pub fn commits(&self) -> DurationHistogram {
+    pub(crate) fn commits(&self) -> DurationHistogram {
         self.inner.proposer.commit_latency().clone()
     }
 
     #[must_use]
-    pub fn log_metrics(&self) -> LogMetrics {
+    pub(crate) fn log_metrics(&self) -> LogMetrics {
         self.inner.log.metrics()
     }
 
     #[must_use]
-    pub fn cluster(&self) -> Uuid {
+    pub(crate) fn cluster(&self) -> Uuid {
         self.inner.cluster
     }
 
     #[must_use]
-    pub fn node(&self) -> NodeId {
+    pub(crate) fn node(&self) -> NodeId {
         self.inner.node
     }
 
     /// This node's addresses, as the other nodes know them.
     #[must_use]
-    pub fn member(&self) -> &ClusterNode {
+    pub(crate) fn member(&self) -> &ClusterNode {
         &self.inner.member
     }
 
     /// The connections to the other nodes.
     #[must_use]
-    pub fn peers(&self) -> &Peers {
+    pub(crate) fn peers(&self) -> &Peers {
         &self.inner.peers
     }
 
     /// Every member with its role. No member is reported as leader unless this node is
     /// [in contact with it](Self::has_leader_contact).
     #[must_use]
-    pub fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
+    pub(crate) fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         self.leadership_and_members().1.into_iter().map(|(id, addresses, _, role)| (id, addresses, role)).collect()
     }
 
@@ -424,7 +426,7 @@ impl Consensus {
     }
 
     /// Waits until the entries that were on disk at the start are known to be committed, and applied.
-    pub async fn recovered(&self) {
+    pub(crate) async fn recovered(&self) {
         // openraft's `wait_for_recovery` doesn't fit here. It waits until all entries are committed, and under load a
         // follower's last entry never is.
         let on_disk = self.inner.log.state().last().map(LogIndex::get);
@@ -440,7 +442,7 @@ impl Consensus {
 
     /// Watches this node's applied index and message position.
     #[must_use]
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.replica.progress()
     }
 
@@ -492,14 +494,14 @@ impl Consensus {
 
     /// Why consensus has stopped by itself, if it has.
     #[must_use]
-    pub fn fault(&self) -> Option<Fault> {
+    pub(crate) fn fault(&self) -> Option<Fault> {
         let Inner { log, replica, raft, .. } = &*self.inner;
         let log = log.failed().borrow().clone().map(Fault::Log);
         let raft_error = || raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
         log.or_else(|| replica.failure().map(Fault::Checkpoint)).or_else(|| raft_error().map(Fault::Engine))
     }
 
-    pub async fn shut_down(&self) {
+    pub(crate) async fn shut_down(&self) {
         let _ = self.inner.raft.shutdown().await;
     }
 }

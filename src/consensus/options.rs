@@ -14,15 +14,15 @@ use crate::state::{DedupWindow, Quotas};
 
 /// How fast a dead leader is noticed.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub(crate) struct Timing {
     /// The leader's heartbeat interval.
-    pub heartbeat: Duration,
+    pub(crate) heartbeat: Duration,
     /// The lower bound of the election timeout. A follower that has received nothing for `election_max` waits for a
     /// random time between the two bounds, and then starts an election. A leader that no majority has answered for
     /// `election_max` stops accepting writes.
-    pub election_min: Duration,
+    pub(crate) election_min: Duration,
     /// The upper bound of the election timeout. See [`Self::election_min`].
-    pub election_max: Duration,
+    pub(crate) election_max: Duration,
 }
 
 impl Default for Timing {
@@ -38,21 +38,21 @@ impl Default for Timing {
 
 /// Options of [`super::Consensus::start`].
 #[derive(Debug)]
-pub struct Options {
-    pub cluster: Uuid,
+pub(crate) struct Options {
+    pub(crate) cluster: Uuid,
     /// This node's id.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// This node's addresses.
-    pub member: ClusterNode,
-    pub peers: Peers,
-    pub timing: Timing,
+    pub(crate) member: ClusterNode,
+    pub(crate) peers: Peers,
+    pub(crate) timing: Timing,
     /// The deduplication window: how long idempotency keys are remembered, if this node is the leader.
-    pub dedup_window: DedupWindow,
+    pub(crate) dedup_window: DedupWindow,
     /// Size limits of the replicated state, if this node is the leader.
-    pub quotas: Quotas,
-    pub checkpoint: CheckpointOptions,
+    pub(crate) quotas: Quotas,
+    pub(crate) checkpoint: CheckpointOptions,
     /// Directory of the snapshots received from other nodes.
-    pub incoming_dir: PathBuf,
+    pub(crate) incoming_dir: PathBuf,
 }
 
 /// openraft's configuration.

@@ -9,7 +9,7 @@ use super::{Consensus, Progress};
 
 impl Consensus {
     /// The applied index for a linearizable read, if a majority confirms that this node is the leader.
-    pub async fn read_index(&self) -> Option<Progress> {
+    pub(crate) async fn read_index(&self) -> Option<Progress> {
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
         Some(*self.progress().borrow())

@@ -51,7 +51,7 @@ pub(crate) struct Proposed {
 
 /// Why a proposal failed, and whether a retry can apply it twice. Sent to followers: don't reorder the variants.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ProposeError {
+pub(crate) enum ProposeError {
     /// This node can't act as the leader. Nothing was proposed, so a retry is safe.
     #[error("this node is not the leader, or has lost its quorum")]
     NotLeader,
@@ -123,7 +123,7 @@ impl ClusterNode {
     }
 
     #[must_use]
-    pub fn has_same_addresses(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_addresses(&self, other: &Self) -> bool {
         (&self.peer, &self.client) == (&other.peer, &other.client)
     }
 }

@@ -83,7 +83,7 @@ pub(crate) struct Member {
 
 /// Whether a node responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeState {
+pub(crate) enum NodeState {
     Up,
     /// The node has missed two status requests, or has not responded yet.
     Suspect,
@@ -96,7 +96,7 @@ pub enum NodeState {
 impl NodeState {
     /// Whether the last status of a node in this state still holds.
     #[must_use]
-    pub fn is_reachable(self) -> bool {
+    pub(crate) fn is_reachable(self) -> bool {
         match self {
             Self::Up | Self::Draining => true,
             Self::Suspect | Self::Down => false,

@@ -18,7 +18,7 @@ const READY_LAG: u64 = 256;
 
 /// Why a node is not ready to serve.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum NotReady {
+pub(crate) enum NotReady {
     /// The node has not yet applied everything that was committed before it started.
     #[error("the node is starting")]
     Starting,

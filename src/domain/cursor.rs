@@ -10,18 +10,18 @@ use super::Position;
 /// Identifies the history that positions belong to. It is the same on all nodes of a cluster, and only changes when the
 /// cluster is recovered or restored, so that a cursor of another history never matches by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Epoch([u8; Epoch::LEN]);
+pub(crate) struct Epoch([u8; Epoch::LEN]);
 
 impl Epoch {
     /// The length in characters. With 32^8 values, two clusters practically never have the same epoch.
-    pub const LEN: usize = 8;
+    pub(crate) const LEN: usize = 8;
 
     /// Crockford's base 32, in lower case: no letter looks like a digit.
     const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
     /// Takes the first 40 bits of `seed`, which should be random.
     #[must_use]
-    pub fn from_seed(seed: [u8; 16]) -> Self {
+    pub(crate) fn from_seed(seed: [u8; 16]) -> Self {
         let mut bits = seed.iter().take(5).fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
         Self(std::array::from_fn(|_| {
             let digit = usize::try_from(bits & 31).expect("five bits");
@@ -43,7 +43,7 @@ impl Epoch {
 
     /// The epoch as text: `[0-9a-z]`.
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("the alphabet is ASCII")
     }
 }
@@ -57,23 +57,23 @@ impl fmt::Display for Epoch {
 /// `<epoch>-<position>`: a point in the cluster's total order. As an SSE `id` it needs no escaping. It is short and only
 /// has `[A-Za-z0-9._-]`, so cross-origin reconnects need no preflight (Fetch standard, CORS-safelisted request header).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Cursor {
-    pub epoch: Epoch,
+pub(crate) struct Cursor {
+    pub(crate) epoch: Epoch,
     /// The position after which a stream resumes. The client has received or skipped everything up to it.
-    pub position: Position,
+    pub(crate) position: Position,
 }
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("not a cursor: send an `id` exactly as it was received")]
-pub struct CursorError;
+pub(crate) struct CursorError;
 
 impl Cursor {
     /// Represents an event id that isn't a cursor, such as an id from another server. Its epoch matches no cluster.
-    pub const UNKNOWN: Self = Self { epoch: Epoch([b'0'; Epoch::LEN]), position: Position::ZERO };
+    pub(crate) const UNKNOWN: Self = Self { epoch: Epoch([b'0'; Epoch::LEN]), position: Position::ZERO };
 
     /// # Errors
     /// The text is not a cursor.
-    pub fn parse(text: &str) -> Result<Self, CursorError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, CursorError> {
         let (epoch, position) = text.split_once('-').ok_or(CursorError)?;
         let epoch = Epoch::parse(epoch).ok_or(CursorError)?;
 

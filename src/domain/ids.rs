@@ -3,25 +3,25 @@
 use serde::{Deserialize, Serialize};
 
 macro_rules! number {
-    ($(#[$doc:meta])* $name:ident) => {
+    ($(#[$doc:meta])* $vis:vis $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(transparent)]
-        pub struct $name(u64);
+        $vis struct $name(u64);
 
         impl $name {
             #[must_use]
-            pub const fn new(value: u64) -> Self {
+            $vis const fn new(value: u64) -> Self {
                 Self(value)
             }
 
             #[must_use]
-            pub const fn get(self) -> u64 {
+            $vis const fn get(self) -> u64 {
                 self.0
             }
 
             #[must_use]
-            pub const fn next(self) -> Self {
+            pub(crate) const fn next(self) -> Self {
                 Self(self.0 + 1)
             }
         }
@@ -43,25 +43,25 @@ macro_rules! number {
 number! {
     /// A node of the cluster. Allocated by the cluster, with 1 for the first node, and never reused: a node that returned
     /// without its data, but with its old id, could form a second majority.
-    NodeId
+    pub NodeId
 }
 number! {
-    /// The index of an entry in the Raft log. Not all entries are messages, so it is not a [`Position`].
-    LogIndex
+    /// The index of an entry in the Raft log. Not all entries are messages, so it is not a position.
+    pub LogIndex
 }
 number! {
     /// The number of a message in the cluster's order: 1, 2, 3 …, without gaps, assigned when the message is applied. 0 is
     /// before the first message.
-    Position
+    pub(crate) Position
 }
 number! {
     /// The number of a message in its topic: from 1, without gaps.
-    Seq
+    pub(crate) Seq
 }
 
 impl Position {
     /// Before the first message.
-    pub const ZERO: Self = Self(0);
+    pub(crate) const ZERO: Self = Self(0);
 }
 
 /// The number of a message among those of its writer, from 1. Unlike a [`Seq`], it doesn't count what others publish.

@@ -10,11 +10,11 @@ use thiserror::Error;
 /// exactly as sent, with the same numbers, escapes, key order and duplicate keys.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct JsonText(Box<str>);
+pub(crate) struct JsonText(Box<str>);
 
 /// Why a text is not a [`JsonText`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum JsonError {
+pub(crate) enum JsonError {
     #[error("not JSON: {0}")]
     Syntax(String),
     #[error("nested deeper than {} levels", JsonText::DEPTH_MAX)]
@@ -24,13 +24,13 @@ pub enum JsonError {
 impl JsonText {
     /// The maximum nesting depth of arrays and objects. It is half the limit of common parsers, so that messages can be
     /// embedded in other documents.
-    pub const DEPTH_MAX: usize = 64;
+    pub(crate) const DEPTH_MAX: usize = 64;
 
     /// Validates a text and removes insignificant whitespace.
     ///
     /// # Errors
     /// Not JSON, or nested too deep.
-    pub fn parse(text: &str) -> Result<Self, JsonError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, JsonError> {
         serde_json::from_str::<IgnoredAny>(text).map_err(|error| JsonError::Syntax(error.to_string()))?;
         Self::from_valid(text)
     }
@@ -39,7 +39,7 @@ impl JsonText {
     ///
     /// # Errors
     /// Nested too deep.
-    pub fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, JsonError> {
+    pub(crate) fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, JsonError> {
         Self::from_valid(value.get())
     }
 
@@ -84,7 +84,7 @@ impl JsonText {
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -98,7 +98,7 @@ impl fmt::Debug for JsonText {
 
 /// The text of a parser's error. Leaves out "line 1", which would be misleading for a line of a larger document.
 #[must_use]
-pub fn json_error(error: &serde_json::Error) -> String {
+pub(crate) fn json_error(error: &serde_json::Error) -> String {
     let line = error.line();
     let column = error.column();
     let location = if line > 1 { format!(" (line {line}, column {column})") } else { format!(" (column {column})") };

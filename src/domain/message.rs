@@ -14,11 +14,11 @@ use super::{Cursor, Epoch, JsonError, JsonText, Part, Position, Seq, Timestamp, 
 /// starting with `repl.`. It can't contain CR, LF or NUL, so it can't forge a field of the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct EventType(Box<str>);
+pub(crate) struct EventType(Box<str>);
 
 /// Why a text is not an [`EventType`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum EventTypeError {
+pub(crate) enum EventTypeError {
     /// Empty or too long.
     #[error("a type must be 1 to {} bytes long", EventType::LEN_BYTES_MAX)]
     Length,
@@ -35,11 +35,11 @@ pub enum EventTypeError {
 }
 
 impl EventType {
-    pub const LEN_BYTES_MAX: usize = 255;
+    pub(crate) const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors
     /// See [`EventTypeError`].
-    pub fn parse(text: &str) -> Result<Self, EventTypeError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, EventTypeError> {
         if text.is_empty() || text.len() > Self::LEN_BYTES_MAX {
             return Err(EventTypeError::Length);
         }
@@ -56,7 +56,7 @@ impl EventType {
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -78,14 +78,14 @@ impl From<EventType> for String {
 /// The headers of a message: a JSON object whose values are strings, exactly as sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Headers(JsonText);
+pub(crate) struct Headers(JsonText);
 
 const JOINED: &str = r#"{"presence":"joined"}"#;
 const LEFT: &str = r#"{"presence":"left"}"#;
 
 /// Why a JSON text is not [`Headers`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum HeadersError {
+pub(crate) enum HeadersError {
     #[error("headers must be an object whose values are strings")]
     NotStrings,
     #[error(transparent)]
@@ -158,13 +158,13 @@ impl Headers {
 
     /// # Errors
     /// Not an object, or one of its values is not a string.
-    pub fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, HeadersError> {
+    pub(crate) fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, HeadersError> {
         serde_json::from_str::<BTreeMap<String, String>>(value.get()).map_err(|_| HeadersError::NotStrings)?;
         Ok(Self(JsonText::from_raw(value)?))
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
     }
 }
@@ -178,22 +178,22 @@ impl Default for Headers {
 /// Sent by publishers so that a retry isn't stored twice: 1 to 255 bytes without control characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct IdempotencyKey(Box<str>);
+pub(crate) struct IdempotencyKey(Box<str>);
 
 /// The text is not an [`IdempotencyKey`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("an idempotency key must be 1 to {} bytes long, without control characters", IdempotencyKey::LEN_BYTES_MAX)]
-pub struct IdempotencyKeyError;
+pub(crate) struct IdempotencyKeyError;
 
 impl IdempotencyKey {
-    pub const LEN_BYTES_MAX: usize = 255;
+    pub(crate) const LEN_BYTES_MAX: usize = 255;
 
     /// Longer keys are stored as a hash, which bounds the memory that each takes.
     const UNHASHED_BYTES_MAX: usize = 48;
 
     /// # Errors
     /// Empty, too long, or a control character.
-    pub fn parse(text: &str) -> Result<Self, IdempotencyKeyError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, IdempotencyKeyError> {
         if text.is_empty() || text.len() > Self::LEN_BYTES_MAX || text.chars().any(char::is_control) {
             return Err(IdempotencyKeyError);
         }
@@ -201,7 +201,7 @@ impl IdempotencyKey {
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -251,27 +251,27 @@ fn hex_hash(lines: &[&str], len_bytes: usize) -> Box<str> {
 /// Shows whether two messages with the same idempotency key are equal: 128 bits of SHA-256 over their content. A
 /// publisher that creates a collision only harms itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fingerprint([u8; 16]);
+pub(crate) struct Fingerprint([u8; 16]);
 
 /// A message that is not stored yet.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "NewMessageFields")]
-pub struct NewMessage {
-    pub value: JsonText,
+pub(crate) struct NewMessage {
+    pub(crate) value: JsonText,
     /// The publisher's headers, or `{}` if there are none.
-    pub headers: Headers,
-    pub kind: Option<EventType>,
+    pub(crate) headers: Headers,
+    pub(crate) kind: Option<EventType>,
     /// Whether it is the final message, which closes its topic.
-    pub end: bool,
+    pub(crate) end: bool,
     /// Deduplicates retries while the key is remembered. The node that receives the message computes the fingerprint,
     /// to keep work away from the single thread that applies entries.
-    pub key: Option<(IdempotencyKey, Fingerprint)>,
+    pub(crate) key: Option<(IdempotencyKey, Fingerprint)>,
 }
 
 impl NewMessage {
     /// Creates a message. If it has an idempotency key, also computes the fingerprint of its content.
     #[must_use]
-    pub fn new(value: JsonText, headers: Headers, kind: Option<EventType>, key: Option<IdempotencyKey>) -> Self {
+    pub(crate) fn new(value: JsonText, headers: Headers, kind: Option<EventType>, key: Option<IdempotencyKey>) -> Self {
         let key = key.map(|key| {
             let fingerprint = Fingerprint::of(&value, &headers, kind.as_ref(), false);
             (key, fingerprint)
@@ -281,7 +281,7 @@ impl NewMessage {
 
     /// Marks this as the final message, which closes its topic.
     #[must_use]
-    pub fn closing_topic(mut self) -> Self {
+    pub(crate) fn closing_topic(mut self) -> Self {
         self.end = true;
         if let Some((_, fingerprint)) = &mut self.key {
             *fingerprint = Fingerprint::of(&self.value, &self.headers, self.kind.as_ref(), true);
@@ -291,14 +291,14 @@ impl NewMessage {
 
     /// See [`Message::size_bytes`].
     #[must_use]
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }
 }
 
 impl Fingerprint {
     #[must_use]
-    pub const fn as_bytes(&self) -> &[u8] {
+    pub(crate) const fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
@@ -382,30 +382,30 @@ fn size_bytes(value: &JsonText, headers: &Headers, kind: Option<&EventType>) -> 
 
 /// A stored message, the same on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
-    pub position: Position,
-    pub topic: TopicName,
-    pub seq: Seq,
+pub(crate) struct Message {
+    pub(crate) position: Position,
+    pub(crate) topic: TopicName,
+    pub(crate) seq: Seq,
     /// The leader's clock when the message was proposed. Never earlier than for the previous message.
-    pub created_at: Timestamp,
-    pub value: JsonText,
+    pub(crate) created_at: Timestamp,
+    pub(crate) value: JsonText,
     /// The message's headers, or `{}` if there are none.
-    pub headers: Headers,
-    pub kind: Option<EventType>,
+    pub(crate) headers: Headers,
+    pub(crate) kind: Option<EventType>,
     /// Whether it is the final message, which closes its topic.
-    pub end: bool,
+    pub(crate) end: bool,
 }
 
 impl Message {
     /// The bytes of value, headers and type, which count towards the topic's retention.
     #[must_use]
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }
 
     /// Writes the message as one line of JSON, as in the API and in streams. `epoch` is the prefix of its id, which
     /// changes when the cluster is recovered or restored.
-    pub fn write_json(&self, epoch: Epoch, out: &mut String) {
+    pub(crate) fn write_json(&self, epoch: Epoch, out: &mut String) {
         let id = Cursor { epoch, position: self.position };
         let Self { topic, seq, created_at, value, headers, .. } = self;
         let _ = write!(out, r#"{{"id":"{id}","topic":"#);

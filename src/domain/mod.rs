@@ -53,32 +53,30 @@ mod user_id;
 
 pub(crate) use self::sorted_set::{Offset, SortedSet};
 pub(crate) use claim_rule::ClaimRule;
-pub use clock_offset::ClockOffset;
-pub use cursor::{Cursor, CursorError, Epoch};
-pub(crate) use ids::WriterSeq;
-pub use ids::{LogIndex, NodeId, Position, Seq};
-pub use json::{JsonError, JsonText, json_error};
+pub(crate) use clock_offset::ClockOffset;
+pub(crate) use cursor::{Cursor, CursorError, Epoch};
+pub use ids::{LogIndex, NodeId};
+pub(crate) use ids::{Position, Seq, WriterSeq};
+pub(crate) use json::{JsonError, JsonText, json_error};
 pub(crate) use lookup_hash::lookup_hash;
 pub(crate) use majority::majority;
-pub use message::{
-    EventType, EventTypeError, Fingerprint, Headers, HeadersError, IdempotencyKey, IdempotencyKeyError, Message,
-    NewMessage,
+pub(crate) use message::{
+    EventType, EventTypeAndEndOfTopic, EventTypeError, Fingerprint, Headers, HeadersError, IdempotencyKey,
+    IdempotencyKeyError, KeyScope, Message, NewMessage,
 };
-pub(crate) use message::{EventTypeAndEndOfTopic, KeyScope};
 pub(crate) use origin_pattern::OriginPattern;
 pub(crate) use part::Part;
-pub use pattern::{Pattern, PatternError, Selection};
+pub(crate) use pattern::{Pattern, PatternError, Selection};
 pub(crate) use pattern_index::PatternIndex;
 pub(crate) use pattern_template::{Literal, LiteralError, PatternTemplate};
 pub(crate) use temporary_cluster::TemporaryCluster;
-pub use timestamp::{Timestamp, TimestampError};
-pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
+pub(crate) use timestamp::{Timestamp, TimestampError};
+pub(crate) use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub(crate) use token_key::TokenKey;
-pub use topic_name::{TopicName, TopicNameError};
+pub(crate) use topic_name::{TopicName, TopicNameError};
 pub(crate) use topic_settings::{
-    DeclaredPolicies, DefaultSettings, EndPermission, Ending, EndingChange, POLICIES_MAX, SettingsChange, TopicPolicy,
-    TopicSettings,
+    DeclaredPolicies, DefaultSettings, EndPermission, Ending, EndingChange, Expiry, POLICIES_MAX, Retention,
+    RetentionChange, SettingsChange, TopicPolicy, TopicSettings,
 };
-pub use topic_settings::{Expiry, Retention, RetentionChange};
-pub use trace_context::{SpanId, TraceContext, TraceId};
-pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
+pub(crate) use trace_context::{SpanId, TraceContext, TraceId};
+pub(crate) use user_id::{MemberData, MemberDataError, UserId, UserIdError};

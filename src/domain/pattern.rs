@@ -12,11 +12,11 @@ use super::{TopicName, TopicNameError, UserId};
 /// literally. Matching takes linear time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Pattern(Arc<str>);
+pub(crate) struct Pattern(Arc<str>);
 
 /// Why a text is not a [`Pattern`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum PatternError {
+pub(crate) enum PatternError {
     /// `**` before the end, which would make matching slower than linear.
     #[error("`**` may only be the last level of a pattern")]
     RestNotLast,
@@ -30,7 +30,7 @@ pub enum PatternError {
 impl Pattern {
     /// # Errors
     /// See [`PatternError`].
-    pub fn parse(text: &str) -> Result<Self, PatternError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, PatternError> {
         match TopicName::parse(text) {
             Ok(_) => {}
             Err(TopicNameError::Reserved) if text == "*" => {}
@@ -48,7 +48,7 @@ impl Pattern {
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -83,13 +83,13 @@ impl Pattern {
     }
 
     #[must_use]
-    pub fn matches(&self, name: &TopicName) -> bool {
+    pub(crate) fn matches(&self, name: &TopicName) -> bool {
         !name.is_internal() && self.matches_text(name.as_str())
     }
 
     /// Whether the pattern matches this user id. For patterns of users instead of topics.
     #[must_use]
-    pub fn matches_user(&self, user: &UserId) -> bool {
+    pub(crate) fn matches_user(&self, user: &UserId) -> bool {
         self.matches_text(user.as_str())
     }
 
@@ -107,7 +107,7 @@ impl Pattern {
 
     /// A pattern for the names that both patterns match. `None` if there can't be any. Takes linear time.
     #[must_use]
-    pub fn intersection(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn intersection(&self, other: &Self) -> Option<Self> {
         let mut left = self.0.split(':').peekable();
         let mut right = other.0.split(':').peekable();
         let mut both: Vec<&str> = Vec::new();
@@ -140,17 +140,17 @@ text_conversions!(Pattern, PatternError);
 
 /// The topics of a stream: names and patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
+pub(crate) struct Selection {
     /// Topics that are selected by name. They needn't exist yet.
-    pub topics: BTreeSet<TopicName>,
+    pub(crate) topics: BTreeSet<TopicName>,
     /// Patterns that select topics, including topics that are created after the stream has opened.
-    pub patterns: BTreeSet<Pattern>,
+    pub(crate) patterns: BTreeSet<Pattern>,
 }
 
 impl Selection {
     /// Selects a single topic.
     #[must_use]
-    pub fn topic(name: TopicName) -> Self {
+    pub(crate) fn topic(name: TopicName) -> Self {
         Self { topics: BTreeSet::from([name]), patterns: BTreeSet::new() }
     }
 
@@ -159,12 +159,12 @@ impl Selection {
     }
 
     #[must_use]
-    pub fn contains(&self, name: &TopicName) -> bool {
+    pub(crate) fn contains(&self, name: &TopicName) -> bool {
         self.topics.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.topics.is_empty() && self.patterns.is_empty()
     }
 }

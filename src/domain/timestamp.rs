@@ -10,50 +10,50 @@ use thiserror::Error;
 /// (`2026-11-21T07:33:00.000Z`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Timestamp(u64);
+pub(crate) struct Timestamp(u64);
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("not an RFC 3339 time, such as 2026-11-21T07:33:00Z")]
-pub struct TimestampError;
+pub(crate) struct TimestampError;
 
 impl Timestamp {
     /// 9999-12-30T22:00:00.000Z, the last moment that RFC 3339 can express in every time zone.
-    pub const MAX: Self = Self(253_402_207_200_000);
+    pub(crate) const MAX: Self = Self(253_402_207_200_000);
 
     /// The wall clock of this machine. Not for the replicated state, which takes the time from log entries.
     #[must_use]
-    pub fn now() -> Self {
+    pub(crate) fn now() -> Self {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Converts milliseconds since the Unix epoch, saturating at [`Self::MAX`].
     #[must_use]
-    pub fn from_millis(millis: u64) -> Self {
+    pub(crate) fn from_millis(millis: u64) -> Self {
         Self(millis.min(Self::MAX.0))
     }
 
     /// Milliseconds since the Unix epoch.
     #[must_use]
-    pub const fn as_millis(self) -> u64 {
+    pub(crate) const fn as_millis(self) -> u64 {
         self.0
     }
 
     /// The moment `duration` before this one, or the Unix epoch.
     #[must_use]
-    pub fn minus(self, duration: Duration) -> Self {
+    pub(crate) fn minus(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// The moment `duration` after this one, at most [`Self::MAX`].
     #[must_use]
-    pub fn plus(self, duration: Duration) -> Self {
+    pub(crate) fn plus(self, duration: Duration) -> Self {
         Self::from_millis(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// The time from `earlier` to this moment, or zero.
     #[must_use]
-    pub fn since(self, earlier: Self) -> Duration {
+    pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
@@ -66,7 +66,7 @@ impl Timestamp {
     ///
     /// # Errors
     /// The text is not RFC 3339.
-    pub fn parse_rfc3339(text: &str) -> Result<Self, TimestampError> {
+    pub(crate) fn parse_rfc3339(text: &str) -> Result<Self, TimestampError> {
         let parsed: jiff::Timestamp = text.parse().map_err(|_| TimestampError)?;
         Ok(Self::from_millis(u64::try_from(parsed.as_millisecond()).unwrap_or(0)))
     }

@@ -9,12 +9,12 @@ use super::Timestamp;
 
 /// The SHA-256 of a ticket. The ticket itself is never stored, so logs and backups grant no access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct TicketId([u8; 32]);
+pub(crate) struct TicketId([u8; 32]);
 
 impl TicketId {
     /// The id of a ticket, given the text that a client sends.
     #[must_use]
-    pub fn of(ticket: &str) -> Self {
+    pub(crate) fn of(ticket: &str) -> Self {
         Self(Sha256::digest(ticket).into())
     }
 }
@@ -27,26 +27,26 @@ impl fmt::Debug for TicketId {
 
 /// The identity of a request's token or ticket, which is checked against revocations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenIdentity {
+pub(crate) struct TokenIdentity {
     /// The token's `sub`.
-    pub subject: Option<String>,
+    pub(crate) subject: Option<String>,
     /// The token's id (`jti`), not the token itself.
-    pub token: Option<String>,
+    pub(crate) token: Option<String>,
     /// The token's `iat`.
-    pub issued_at: Option<Timestamp>,
+    pub(crate) issued_at: Option<Timestamp>,
     /// Set if the request has a ticket. Then the other fields are from the token that created it.
-    pub ticket: Option<TicketId>,
+    pub(crate) ticket: Option<TicketId>,
 }
 
 impl TokenIdentity {
     /// The maximum length of the `sub` and `jti` claims. They are limited because revocations store them, and because a
     /// subject may be part of a topic name.
-    pub const NAME_BYTES_MAX: usize = 255;
+    pub(crate) const NAME_BYTES_MAX: usize = 255;
 }
 
 /// The target of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum RevocationTarget {
+pub(crate) enum RevocationTarget {
     /// A token, by its `jti`.
     Token(String),
     /// All tokens of a subject that were issued before the revocation.

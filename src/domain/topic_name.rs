@@ -12,7 +12,7 @@ use super::UserId;
 /// `repl.` or `$`. `:` separates levels (`comments:42`). Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "StoredName")]
-pub struct TopicName(
+pub(crate) struct TopicName(
     /// An `ArcStr` is half the size of an `Arc<str>`, which matters because the indexes hold several per topic.
     ArcStr,
 );
@@ -32,7 +32,7 @@ const INBOX: &str = "inbox";
 
 /// Why a text is not a [`TopicName`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum TopicNameError {
+pub(crate) enum TopicNameError {
     #[error("a topic name must not be empty")]
     Empty,
     #[error("a topic name must not exceed {} bytes, but this one has {len_bytes}", TopicName::LEN_BYTES_MAX)]
@@ -58,11 +58,11 @@ impl Serialize for TopicName {
 }
 
 impl TopicName {
-    pub const LEN_BYTES_MAX: usize = 255;
+    pub(crate) const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors
     /// See [`TopicNameError`].
-    pub fn parse(text: &str) -> Result<Self, TopicNameError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, TopicNameError> {
         if text.is_empty() {
             return Err(TopicNameError::Empty);
         }
@@ -118,27 +118,27 @@ impl TopicName {
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The inbox of a user. `None` if the user id can't be a level of a name.
     #[must_use]
-    pub fn inbox(user: &UserId) -> Option<Self> {
+    pub(crate) fn inbox(user: &UserId) -> Option<Self> {
         let name = Self::parse(&format!("{INBOX}:{user}")).ok()?;
         name.is_inbox().then_some(name)
     }
 
     /// Whether this is the inbox of some user.
     #[must_use]
-    pub fn is_inbox(&self) -> bool {
+    pub(crate) fn is_inbox(&self) -> bool {
         let mut levels = self.levels();
         let is_inbox = levels.next() == Some(INBOX) && levels.next().is_some_and(|user| !user.is_empty());
         is_inbox && levels.next().is_none()
     }
 
     /// The parts between `:`.
-    pub fn levels(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn levels(&self) -> impl Iterator<Item = &str> {
         self.0.split(':')
     }
 }

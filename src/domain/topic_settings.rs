@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Pattern, TopicName};
 
 /// The maximum number of policies. It is small, since each publish matches its topic against all policies.
-pub const POLICIES_MAX: usize = 256;
+pub(crate) const POLICIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicSettings {
@@ -88,7 +88,7 @@ pub(crate) type DeclaredPolicies = BTreeMap<Pattern, TopicPolicy>;
 
 /// When an idle topic is deleted automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expiry {
+pub(crate) enum Expiry {
     #[default]
     Never,
     /// After this long without a publish, by the leader's clock.
@@ -135,20 +135,20 @@ impl EndingChange {
 /// How much of its history a topic retains. All limits apply. Eviction depends only on the Raft log's entries and their
 /// timestamps, so it is the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retention {
+pub(crate) struct Retention {
     /// With 0, messages only reach connected subscribers.
-    pub max_messages: u64,
+    pub(crate) max_messages: u64,
     /// The maximum total size, as measured by [`crate::domain::Message::size_bytes`].
-    pub max_bytes: u64,
+    pub(crate) max_bytes: u64,
     /// The maximum time since a message was published, by the leader's clock.
-    pub max_age_seconds: u64,
+    pub(crate) max_age_seconds: u64,
 }
 
 impl Retention {
     /// Whether these limits allow publishing a message of this size. A topic that is configured to retain no messages
     /// accepts any size.
     #[must_use]
-    pub fn can_hold(self, size_bytes: usize) -> bool {
+    pub(crate) fn can_hold(self, size_bytes: usize) -> bool {
         self.keeps_nothing() || size_bytes as u64 <= self.max_bytes
     }
 
@@ -182,16 +182,16 @@ impl Default for Retention {
 
 /// New values for some of a topic's limits. `None` keeps the old one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetentionChange {
-    pub max_messages: Option<u64>,
-    pub max_bytes: Option<u64>,
-    pub max_age_seconds: Option<u64>,
+pub(crate) struct RetentionChange {
+    pub(crate) max_messages: Option<u64>,
+    pub(crate) max_bytes: Option<u64>,
+    pub(crate) max_age_seconds: Option<u64>,
 }
 
 impl RetentionChange {
     /// The limits after the change.
     #[must_use]
-    pub fn applied_to(self, retention: Retention) -> Retention {
+    pub(crate) fn applied_to(self, retention: Retention) -> Retention {
         Retention {
             max_messages: self.max_messages.unwrap_or(retention.max_messages),
             max_bytes: self.max_bytes.unwrap_or(retention.max_bytes),

@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 /// A trace: all work for one request, in all processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct TraceId(NonZeroU128);
+pub(crate) struct TraceId(NonZeroU128);
 
 /// A span: one piece of work in a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct SpanId(NonZeroU64);
+pub(crate) struct SpanId(NonZeroU64);
 
 /// The context that a span propagates to its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TraceContext {
-    pub trace: TraceId,
+pub(crate) struct TraceContext {
+    pub(crate) trace: TraceId,
     /// The span that is the parent of any span begun in this context.
-    pub span: SpanId,
-    pub sampled: bool,
+    pub(crate) span: SpanId,
+    pub(crate) sampled: bool,
 }
 
 impl TraceContext {
@@ -29,7 +29,7 @@ impl TraceContext {
 
     /// Parses a `traceparent` of this or a later version of the standard. `None` if it is invalid and must be ignored.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.splitn(5, '-');
         let mut field = |digits| hex(fields.next()?, digits);
         let version = field(2)?;
@@ -58,14 +58,14 @@ fn hex(text: &str, digits: usize) -> Option<u128> {
 
 impl TraceId {
     #[must_use]
-    pub const fn new(number: NonZeroU128) -> Self {
+    pub(crate) const fn new(number: NonZeroU128) -> Self {
         Self(number)
     }
 }
 
 impl SpanId {
     #[must_use]
-    pub const fn new(number: NonZeroU64) -> Self {
+    pub(crate) const fn new(number: NonZeroU64) -> Self {
         Self(number)
     }
 }

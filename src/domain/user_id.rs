@@ -12,25 +12,25 @@ use super::JsonText;
 /// The `sub` of a user's tokens: 1 to 255 bytes without control characters. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct UserId(Arc<str>);
+pub(crate) struct UserId(Arc<str>);
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("a user id must be 1 to {} bytes long, without control characters", UserId::LEN_BYTES_MAX)]
-pub struct UserIdError;
+pub(crate) struct UserIdError;
 
 impl UserId {
     /// The maximum length. It equals that of topic names, which may contain a user id, as in `inbox:USER`.
-    pub const LEN_BYTES_MAX: usize = 255;
+    pub(crate) const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors
     /// Empty, too long, or a control character.
-    pub fn parse(text: &str) -> Result<Self, UserIdError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, UserIdError> {
         let is_user = !text.is_empty() && text.len() <= Self::LEN_BYTES_MAX && !text.chars().any(char::is_control);
         if is_user { Ok(Self(text.into())) } else { Err(UserIdError) }
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -45,19 +45,19 @@ text_conversions!(UserId, UserIdError);
 /// Presence data, shown to other users next to a topic member's user id. Any JSON, such as a display name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct MemberData(JsonText);
+pub(crate) struct MemberData(JsonText);
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("presence data must not exceed {} bytes", MemberData::LEN_BYTES_MAX)]
-pub struct MemberDataError;
+pub(crate) struct MemberDataError;
 
 impl MemberData {
     /// The limit is small, because every presence subscriber of a topic receives the data of each member.
-    pub const LEN_BYTES_MAX: usize = 1_024;
+    pub(crate) const LEN_BYTES_MAX: usize = 1_024;
 
     /// # Errors
     /// Too large.
-    pub fn new(data: JsonText) -> Result<Self, MemberDataError> {
+    pub(crate) fn new(data: JsonText) -> Result<Self, MemberDataError> {
         if data.as_str().len() <= Self::LEN_BYTES_MAX { Ok(Self(data)) } else { Err(MemberDataError) }
     }
 
@@ -87,12 +87,12 @@ impl MemberData {
 
     /// The data, for use in another JSON document.
     #[must_use]
-    pub fn as_raw(&self) -> &RawValue {
+    pub(crate) fn as_raw(&self) -> &RawValue {
         serde_json::from_str(self.0.as_str()).expect("it was checked to be JSON")
     }
 
     #[must_use]
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
     }
 }

@@ -107,7 +107,7 @@ impl CallError {
 
 /// The client of the auth URL, with its cache.
 #[derive(Debug)]
-pub struct ForwardAuth {
+pub(crate) struct ForwardAuth {
     url: SecretUrl,
     /// The origins at which users reach the application (`--auth-site`).
     sites: Vec<OriginPattern>,

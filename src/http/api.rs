@@ -35,7 +35,7 @@ use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Api {
+pub(crate) struct Api {
     app: Arc<App>,
     pub(super) classifier: Classifier,
     router: Cors<AdmissionRouter>,
@@ -45,7 +45,7 @@ pub struct Api {
 impl Api {
     /// Builds the API with all routes, the Mercure hub, the console and the manual.
     #[must_use]
-    pub fn new(app: App) -> Self {
+    pub(crate) fn new(app: App) -> Self {
         Self::with_routes(
             routes().into_iter().chain(hub::routes()).chain(console::routes()).chain(manual::routes()),
             app,
@@ -77,7 +77,7 @@ impl Api {
     }
 
     /// Handles a request, and records its metrics and its trace. A panic becomes an error response.
-    pub async fn handle(&self, request: Request) -> Response {
+    pub(crate) async fn handle(&self, request: Request) -> Response {
         self.handle_streaming(request).await.into_response()
     }
 

@@ -63,22 +63,21 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::api::Api;
+pub(crate) use self::api::Api;
 pub(crate) use self::code::ErrorCode;
-pub use self::hub::Hub;
-pub(crate) use self::limits::{Limit, Proxies};
-pub use self::limits::{RateLimiter, StreamLimit};
-pub use self::metrics::Metrics;
+pub(crate) use self::hub::Hub;
+pub(crate) use self::limits::{Limit, Proxies, RateLimiter, StreamLimit};
+pub(crate) use self::metrics::Metrics;
 pub(crate) use self::monitoring::serve_monitoring;
-pub use self::origin::{Origin, OriginError};
-pub use self::problem::Problem;
-pub use self::routes::admin::serve_admin;
-pub(crate) use self::routes::admin::serve_admin_while_joining;
+pub(crate) use self::origin::Origin;
+pub use self::origin::OriginError;
+pub(crate) use self::problem::Problem;
+pub(crate) use self::routes::admin::{serve_admin, serve_admin_while_joining};
 pub(crate) use self::serve::{ClientPort, serve};
-pub use self::server::Limits;
-pub use self::startup_gate::StartupGate;
+pub(crate) use self::server::Limits;
+pub(crate) use self::startup_gate::StartupGate;
 use crate::auth::TokenVerifier;
-pub use crate::forward_auth::ForwardAuth;
+pub(crate) use crate::forward_auth::ForwardAuth;
 use crate::node::Node;
 
 /// The cursor that an `EventSource` sends when it reconnects.
@@ -95,41 +94,41 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// State shared by all handlers.
 #[derive(Debug)]
-pub struct App {
-    pub node: Node,
-    pub options: Options,
+pub(crate) struct App {
+    pub(crate) node: Node,
+    pub(crate) options: Options,
     /// The counters of this module.
-    pub metrics: Metrics,
+    pub(crate) metrics: Metrics,
     /// The counters of all modules, for `/metrics`.
-    pub registry: Registry,
+    pub(crate) registry: Registry,
     /// Cancelling this token ends every stream between two events.
-    pub stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
 }
 
 /// Settings of the clients' port.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     /// The listener is bound to loopback: only requests whose `Host` names loopback are served.
-    pub loopback_only: bool,
+    pub(crate) loopback_only: bool,
     /// Origins whose pages may use the API, besides those of this machine.
-    pub cors_origins: Vec<Origin>,
+    pub(crate) cors_origins: Vec<Origin>,
     /// Verifies tokens and determines their rights. Without a verifier, everyone may do everything.
-    pub auth: Option<Arc<TokenVerifier>>,
+    pub(crate) auth: Option<Arc<TokenVerifier>>,
     /// Identifies requests without a token. Needs `auth`.
-    pub forward_auth: Option<Arc<ForwardAuth>>,
+    pub(crate) forward_auth: Option<Arc<ForwardAuth>>,
     /// The Mercure hub, if it is enabled.
-    pub hub: Option<Arc<Hub>>,
+    pub(crate) hub: Option<Arc<Hub>>,
     /// The largest message, as the bytes of its JSON with value, headers and type.
-    pub message_bytes_max: usize,
-    pub publish_rates: RateLimiter,
+    pub(crate) message_bytes_max: usize,
+    pub(crate) publish_rates: RateLimiter,
     /// Rate limit for creating topics and stream tickets.
-    pub creation_rates: RateLimiter,
+    pub(crate) creation_rates: RateLimiter,
     /// Limit on open streams per client.
-    pub stream_limit: StreamLimit,
+    pub(crate) stream_limit: StreamLimit,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
-    pub replay_bytes_max: u64,
+    pub(crate) replay_bytes_max: u64,
     /// How long a write may take before it returns "outcome unknown".
-    pub write_timeout: Duration,
+    pub(crate) write_timeout: Duration,
 }
 
 impl Default for Options {

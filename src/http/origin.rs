@@ -36,7 +36,7 @@ const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(3600);
 /// An origin such as `https://app.example.com` or `capacitor://localhost`, the subdomains `https://*.example.com`,
 /// `null` (local files, sandboxed frames), or `*` for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The pattern is `None` for `*`, which allows all origins.
     pattern: Option<OriginPattern>,
     /// Whether this is the node's own advertised origin.
@@ -51,7 +51,7 @@ pub struct OriginError;
 impl Origin {
     /// # Errors
     /// Browsers don't send origins in this form, so it would never match.
-    pub fn parse(text: &str) -> Result<Self, OriginError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, OriginError> {
         let pattern = OriginPattern::parse(text);
         if matches!(text, "*" | "null") {
             return Ok(Self { pattern, is_own: false });
@@ -67,7 +67,7 @@ impl Origin {
 
     /// The origin of the URL at which clients reach this node, if it is one. Requests for its host are served, too.
     #[must_use]
-    pub fn own(url: &str) -> Option<Self> {
+    pub(crate) fn own(url: &str) -> Option<Self> {
         let origin = Url::parse(url).ok()?.origin().ascii_serialization();
         Some(Self { is_own: true, ..Self::parse(&origin).ok()? })
     }

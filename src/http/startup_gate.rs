@@ -21,7 +21,7 @@ use crate::node::Overload;
 /// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams
 /// are told to reconnect, and everything else is "not ready". Clones share the API.
 #[derive(Clone, Debug)]
-pub struct StartupGate {
+pub(crate) struct StartupGate {
     startup_router: Router,
     classifier: Classifier,
     origins: Arc<[origin::Origin]>,
@@ -33,7 +33,7 @@ pub struct StartupGate {
 impl StartupGate {
     /// Creates a gate that stays closed until [`Self::open`] is called.
     #[must_use]
-    pub fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         Self::for_node(options, false)
     }
 
@@ -56,7 +56,7 @@ impl StartupGate {
     }
 
     /// Lets requests through to the API from now on. Only the first call counts.
-    pub fn open(&self, api: Api) {
+    pub(crate) fn open(&self, api: Api) {
         let _ = self.api.set(api);
     }
 

@@ -39,6 +39,7 @@ static LOST: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// Why the log can't be set up.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum LoggingError {
     #[error("is neither a level (error, warn, info, debug or trace) nor filter directives such as info,openraft=debug")]
     Filter,
@@ -73,7 +74,7 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
 }
 
 /// Waits until the log is written, but at most a second: its reader may have stopped. Call before exiting.
-pub fn flush() {
+pub(crate) fn flush() {
     if let Some(writer) = WRITER.get() {
         writer.flush();
     }
@@ -81,7 +82,7 @@ pub fn flush() {
 
 /// Counts the lines that could not be written.
 #[must_use]
-pub fn lines_lost() -> Counter {
+pub(crate) fn lines_lost() -> Counter {
     LOST.clone()
 }
 
@@ -89,7 +90,7 @@ pub fn lines_lost() -> Counter {
 ///
 /// # Errors
 /// [`LoggingError::Filter`].
-pub fn check(filter: &str) -> Result<(), LoggingError> {
+pub(crate) fn check(filter: &str) -> Result<(), LoggingError> {
     parse_filter(filter).map(drop)
 }
 

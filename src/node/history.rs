@@ -17,28 +17,28 @@ const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Which messages of a topic to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryQuery {
+pub(crate) struct HistoryQuery {
     /// Return only messages after this position.
-    pub after: Option<Position>,
+    pub(crate) after: Option<Position>,
     /// Return only messages before this position.
-    pub before: Option<Position>,
+    pub(crate) before: Option<Position>,
     /// Maximum number of messages to return; fewer are returned if they are large.
-    pub limit: usize,
+    pub(crate) limit: usize,
     /// Whether to return the newest messages first.
-    pub reverse: bool,
+    pub(crate) reverse: bool,
 }
 
 /// A page of a topic's messages.
 #[derive(Clone, Debug)]
-pub struct HistoryPage {
+pub(crate) struct HistoryPage {
     /// The messages, in the requested order.
-    pub messages: Vec<Arc<Message>>,
+    pub(crate) messages: Vec<Arc<Message>>,
     /// Where the next page starts: the position of this page's last message. `None` on the last page.
-    pub next: Option<Position>,
+    pub(crate) next: Option<Position>,
 }
 
 #[derive(Debug, Error)]
-pub enum HistoryError {
+pub(crate) enum HistoryError {
     #[error("there is no such topic")]
     TopicNotFound,
     #[error("the history can't be read")]
@@ -47,7 +47,7 @@ pub enum HistoryError {
 
 /// Stored messages can't be read.
 #[derive(Debug, Error)]
-pub enum ReadError {
+pub(crate) enum ReadError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A stored row can't be decoded as a message.
@@ -66,7 +66,7 @@ impl Node {
     ///
     /// # Errors
     /// There is no such topic, or the disk fails.
-    pub async fn history(&self, topic: &TopicName, query: HistoryQuery) -> Result<HistoryPage, HistoryError> {
+    pub(crate) async fn history(&self, topic: &TopicName, query: HistoryQuery) -> Result<HistoryPage, HistoryError> {
         let replica = self.inner.consensus.replica();
         let HistoryQuery { after, before, limit, reverse } = query;
         let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };

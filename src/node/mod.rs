@@ -66,42 +66,43 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval};
 
-pub use self::cluster::admin_command::AdminCommandError;
+pub(crate) use self::cluster::admin_command::AdminCommandError;
 use self::cluster::balancer::Balancer;
-pub use self::cluster::bootstrap::Bootstrap;
+pub(crate) use self::cluster::bootstrap::Bootstrap;
 use self::cluster::capacity::DiskCapacity;
-pub use self::cluster::disaster_recovery::{DisasterRecoveryError, force_new_cluster, restore_backup};
-pub(crate) use self::cluster::disaster_recovery::{RecoveredCluster, RecoveryPlan, restore_stream};
+pub(crate) use self::cluster::disaster_recovery::{
+    DisasterRecoveryError, RecoveredCluster, RecoveryPlan, force_new_cluster, restore_backup, restore_stream,
+};
 use self::cluster::drain::Drain;
 use self::cluster::formats::Formats;
 pub(crate) use self::cluster::join_log::JoinLog;
 use self::cluster::monitor::HealthHistory;
 use self::cluster::observer::Observer;
-pub use self::cluster::seeds::Seed;
-pub use self::cluster::status::{ClusterView, NodeView};
-pub use self::cluster::verify::{Difference, Verification};
+pub(crate) use self::cluster::seeds::Seed;
+pub(crate) use self::cluster::status::{ClusterView, NodeView};
+pub(crate) use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
 pub(crate) use self::creation_locks::CreationLock;
 use self::creation_locks::CreationLocks;
 use self::declared::DeclaredPolicyWriter;
 use self::growth::GrowthTracker;
 pub(crate) use self::growth::WriteGrowth;
-pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
+pub(crate) use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
 pub(crate) use self::overload::Overload;
 pub(crate) use self::pacing::CpuAccount;
 use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;
-pub use self::presence::{PresenceTargets, PresenceUser};
+pub(crate) use self::presence::{PresenceTargets, PresenceUser};
 pub(crate) use self::read_ahead::BufferedOutboxRows;
-pub(crate) use self::settings::NodeSettings;
-pub use self::settings::{Connections, TopicDefaults};
+pub(crate) use self::settings::{Connections, NodeSettings, TopicDefaults};
 pub use self::startup::NodeError;
-pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
-pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView};
-pub use self::topics::SubscriberCount;
+pub(crate) use self::stream::{
+    HubStreamRequest, NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView,
+};
+pub(crate) use self::topics::SubscriberCount;
 pub(crate) use self::users::UserReports;
 use self::webhook::WebhookState;
 pub(crate) use self::webhook::{StuckDelivery, WebhookLoss, WebhookStatus};
@@ -112,17 +113,16 @@ use crate::broker::{Broker, BrokerStats};
 use crate::task::{Latch, Supervisor};
 use crate::token_buckets::TokenBuckets;
 // `Expelled` is the reason why the cluster rejects a node.
-pub use crate::consensus::{
-    AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
-    RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
+pub(crate) use crate::consensus::{
+    AdminCommand, AdminCommandRefused, BackupOrigin, BackupSummary, CheckpointOptions, ClusterNode, Erasure, Expelled,
+    Fault, MajorityCopy, NewClusterError, RecoveryDataLoss, RecoveryPoint, Role, SnapshotError, StartError, Timing,
+    VOTERS_MAX, inspect_backup,
 };
-pub(crate) use crate::consensus::{BackupOrigin, Erasure, MajorityCopy, RecoveryDataLoss};
 use crate::consensus::{Consensus, Leadership};
-pub use crate::control::NodeState;
+pub(crate) use crate::control::NodeState;
 pub(crate) use crate::control::capacity::NoRoom;
-pub use crate::control::readiness::NotReady;
-pub(crate) use crate::control::readiness::ProbeFailure;
 use crate::control::readiness::Rollout;
+pub(crate) use crate::control::readiness::{NotReady, ProbeFailure};
 use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
@@ -132,7 +132,7 @@ use crate::trace::Tracer;
 
 /// A running node. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub(crate) struct Node {
     inner: Arc<Inner>,
 }
 
@@ -189,40 +189,40 @@ struct Inner {
 
 /// Metrics of a node.
 #[derive(Clone, Debug)]
-pub struct NodeMetrics {
-    pub broker: BrokerStats,
-    pub streams: StreamStats,
+pub(crate) struct NodeMetrics {
+    pub(crate) broker: BrokerStats,
+    pub(crate) streams: StreamStats,
     /// Latencies from a command's arrival until it was applied, while this node was the leader.
-    pub commits: DurationHistogram,
+    pub(crate) commits: DurationHistogram,
     /// Publish-to-delivery latencies. See [`Broker::delivery_latency`].
-    pub deliveries: DurationHistogram,
+    pub(crate) deliveries: DurationHistogram,
     /// Messages evicted by retention since the node started.
-    pub evicted: u64,
-    pub log: LogMetrics,
-    pub leadership: Leadership,
-    pub is_leader: bool,
+    pub(crate) evicted: u64,
+    pub(crate) log: LogMetrics,
+    pub(crate) leadership: Leadership,
+    pub(crate) is_leader: bool,
     /// Whether this node is in contact with a leader.
-    pub hears_leader: bool,
+    pub(crate) hears_leader: bool,
     /// The position of the last message applied.
-    pub position: Position,
-    pub topics: usize,
+    pub(crate) position: Position,
+    pub(crate) topics: usize,
     /// Members of all topics with presence.
-    pub members: usize,
+    pub(crate) members: usize,
     /// The timestamp of the last log entry applied.
-    pub time: Timestamp,
-    pub clock_offset: ClockOffset,
+    pub(crate) time: Timestamp,
+    pub(crate) clock_offset: ClockOffset,
 }
 
 impl Node {
     /// Identifies the history to which the cursors of this cluster belong.
     #[must_use]
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.inner.epoch
     }
 
     /// The cursor of the newest message that this node has applied.
     #[must_use]
-    pub fn cursor(&self) -> Cursor {
+    pub(crate) fn cursor(&self) -> Cursor {
         Cursor { epoch: self.epoch(), position: self.inner.consensus.progress().borrow().position }
     }
 
@@ -237,7 +237,7 @@ impl Node {
 
     /// Whether a publish to this topic creates it, unless it is a per-user inbox topic.
     #[must_use]
-    pub fn creates_topic(&self, name: &TopicName) -> bool {
+    pub(crate) fn creates_topic(&self, name: &TopicName) -> bool {
         let by_policy = self.inner.consensus.replica().read(|machine| machine.policy_for(name)?.auto_create);
         by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
@@ -278,18 +278,18 @@ impl Node {
     }
 
     #[must_use]
-    pub fn tracer(&self) -> &Tracer {
+    pub(crate) fn tracer(&self) -> &Tracer {
         &self.inner.settings.tracer
     }
 
     /// How this node identifies itself to other nodes.
     #[must_use]
-    pub fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Endpoint {
         self.inner.consensus.peers().local()
     }
 
     #[must_use]
-    pub fn counts(&self) -> NodeMetrics {
+    pub(crate) fn counts(&self) -> NodeMetrics {
         let consensus = &self.inner.consensus;
         let clock_offset = consensus.clock().offset();
         consensus.replica().read(|machine| NodeMetrics {

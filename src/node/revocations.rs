@@ -104,7 +104,7 @@ impl Node {
 
     /// Whether the token or ticket with this identity has been revoked.
     #[must_use]
-    pub fn is_revoked(&self, identity: &TokenIdentity) -> bool {
+    pub(crate) fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         let replica = self.inner.consensus.replica();
         // Fast path: usually there are no revocations, which avoids the state machine's lock.
         if identity.ticket.is_none() && *replica.revocations().borrow() == 0 {

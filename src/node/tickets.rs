@@ -34,7 +34,7 @@ impl Node {
     /// Looks up a ticket and its expiry time. Returns `Some(None)` if there is no such ticket, and `None` if that can't
     /// be determined now. A ticket that this node doesn't know may have been created elsewhere a moment ago, so the
     /// node first catches up with the leader.
-    pub async fn ticket(&self, id: TicketId) -> Option<Option<(Ticket, Timestamp)>> {
+    pub(crate) async fn ticket(&self, id: TicketId) -> Option<Option<(Ticket, Timestamp)>> {
         let look_up = || {
             let consensus = &self.inner.consensus;
             let found = consensus.replica().read(|machine| machine.ticket(id).map(|(ticket, at)| (ticket.clone(), at)));

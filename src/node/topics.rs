@@ -21,11 +21,11 @@ const STREAM_COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of open streams of a topic on all nodes. Each node knows only its own, and is asked on demand: exchanging
 /// all counts continuously would be a lot of traffic for numbers that are rarely read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SubscriberCount {
+pub(crate) struct SubscriberCount {
     /// Streams that select the topic by name or pattern.
-    pub streams: u64,
+    pub(crate) streams: u64,
     /// Whether all nodes have responded.
-    pub complete: bool,
+    pub(crate) complete: bool,
 }
 
 impl Node {
@@ -83,7 +83,7 @@ impl Node {
 
     /// Whether a topic exists. Catches up with the leader if this node doesn't know it. `None` if that isn't possible
     /// now.
-    pub async fn has_topic(&self, name: &TopicName) -> Option<bool> {
+    pub(crate) async fn has_topic(&self, name: &TopicName) -> Option<bool> {
         if !self.knows_topic(name) {
             let committed = self.writer().fetch_commit_progress().await?;
             timeout(LEADER_TIMEOUT, self.writer().wait_until_applied(committed.index)).await.ok()?;
@@ -92,7 +92,7 @@ impl Node {
     }
 
     /// Counts the open streams of a topic on all nodes.
-    pub async fn occupancy(&self, topic: &TopicName) -> SubscriberCount {
+    pub(crate) async fn occupancy(&self, topic: &TopicName) -> SubscriberCount {
         let members = self.inner.consensus.members_with_roles();
         let counts = join_all(members.into_iter().map(|member| self.count_streams(member, topic))).await;
         let complete = counts.iter().all(Option::is_some);

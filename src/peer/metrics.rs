@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     rejected: Family<ReasonLabels, Counter>,
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Rejection {
 }
 
 impl Metrics {
-    pub fn register(registry: &mut Registry) -> Self {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self { rejected: Family::default() };
         let help = "Rejected peer connections, by reason";
         registry.sub_registry_with_prefix("peer").register("callers_turned_away", help, metrics.rejected.clone());

@@ -18,7 +18,7 @@ use crate::rpc::{Callers, Connection, Endpoint, HandshakeError, Refusal};
 
 /// Serves the peer port while this node starts. Other nodes can't join through this node yet, but they learn which
 /// cluster it belongs to. If it belongs to none, they may form a new cluster with it. Never returns.
-pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
+pub(crate) async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
     bootstrap.wait_until_discoverable().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     let refusals = RefusalLog::new(bootstrap.client_url());

@@ -13,6 +13,7 @@ use super::refusal::Refusal;
 
 /// Why a call failed, grouped by whether it may have run. Cheap to clone: one broken connection fails many calls.
 #[derive(Clone, Debug, Error)]
+#[non_exhaustive]
 pub enum CallError {
     /// No byte of the call was sent, so it is safe to retry, here or elsewhere.
     #[error("the call was not sent")]
@@ -30,6 +31,7 @@ pub enum CallError {
 
 /// Why a call was not sent.
 #[derive(Clone, Debug, Error)]
+#[non_exhaustive]
 pub enum NotSent {
     /// The connection could not be made.
     #[error("no connection")]
@@ -44,6 +46,7 @@ pub enum NotSent {
 
 /// Why a call was not answered.
 #[derive(Clone, Debug, Error)]
+#[non_exhaustive]
 pub enum Unanswered {
     #[error("the connection was lost")]
     Lost(#[source] Arc<LinkError>),
@@ -56,6 +59,7 @@ pub enum Unanswered {
 
 /// Why there is no connection.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ConnectError {
     /// The address has no listener, or can't be reached or resolved.
     #[error("can't connect")]

@@ -157,7 +157,7 @@ impl Pending {
     ///
     /// # Errors
     /// There is no response.
-    pub async fn response_with_rtt(mut self) -> Result<(Bytes, Duration), CallError> {
+    pub(crate) async fn response_with_rtt(mut self) -> Result<(Bytes, Duration), CallError> {
         if let Ok(response) = timeout_at(self.deadline, &mut self.receiver).await {
             return response.expect("a call is answered before it is dropped");
         }

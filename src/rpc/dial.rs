@@ -21,7 +21,7 @@ use crate::{dns, tls};
 
 /// Timeout of a TCP connect to all addresses of a name, not counting the DNS lookup. A round trip between nodes takes
 /// milliseconds; a machine that needs longer is probably off, and the caller has other nodes to ask.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a connection attempt runs alone before the name's next address is tried too. This is the minimum that RFC 8305
 /// recommends.

@@ -13,7 +13,7 @@ use super::mac::FrameMac;
 
 /// The largest payload of a call or a response, in bytes. A Raft append request holds about 4 MiB of log entries. The
 /// rest leaves space for one oversized entry.
-pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// First byte of every frame. Not ASCII, so that text sent here by mistake is noticed at once.
 const MAGIC: u8 = 0xb1;
@@ -49,6 +49,7 @@ pub(super) enum Frame {
 
 /// The bytes are not a frame. The connection can't be used any more.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum FrameError {
     /// The magic byte is wrong.
     #[error("bad magic byte in a frame: expected {MAGIC:#04x}, got {0:#04x}")]

@@ -34,10 +34,11 @@ use crate::domain::NodeId;
 use crate::tls;
 
 /// Timeout of a handshake. It takes two round trips and four hashes; the rest is for a busy machine.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a handshake failed.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum HandshakeError {
     #[error("refused")]
     Refused(#[source] Refusal),
@@ -74,15 +75,15 @@ impl From<io::Error> for HandshakeError {
 /// The caller's identity and channel, as established by the handshake. If the cluster has a secret, the caller has
 /// proven that it knows the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerHello {
+pub(crate) struct PeerHello {
     /// The channel (traffic class) that the caller has opened.
-    pub lane: Channel,
+    pub(crate) lane: Channel,
     /// The caller's cluster, which is the same as this node's. It can be `None` only on [`Channel::Join`].
-    pub cluster: Option<Uuid>,
+    pub(crate) cluster: Option<Uuid>,
     /// The caller's id, if it has one yet.
-    pub from: Option<NodeId>,
+    pub(crate) from: Option<NodeId>,
     /// See [`Self::certificate_matches`]. If this is false, the caller may only announce its new address.
-    pub is_at_home: bool,
+    pub(crate) is_at_home: bool,
 }
 
 impl PeerHello {
@@ -96,13 +97,13 @@ impl PeerHello {
     }
 
     #[must_use]
-    pub fn channel(&self) -> Channel {
+    pub(crate) fn channel(&self) -> Channel {
         self.lane
     }
 
     /// Whether the caller's certificate, if nodes have them, matches the address of the member that it claims to be.
     #[must_use]
-    pub fn certificate_matches(&self) -> bool {
+    pub(crate) fn certificate_matches(&self) -> bool {
         self.is_at_home
     }
 }

@@ -21,20 +21,21 @@ use super::mac::FrameMac;
 
 /// How often each side sends a heartbeat. This is shorter than the timeout of a publish, because a connection is closed
 /// as dead if a call times out and nothing has arrived meanwhile.
-pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a side waits for the next complete frame. This allows for several missed heartbeats, or for receiving the
 /// largest frame (16 MiB) at 9 Mbit/s.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a side waits for a blocked write to make progress.
-pub const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Write size. Queued frames are written together up to about this size.
 const WRITE_BYTES: usize = 256 * 1024;
 
 /// Why a connection ended.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum LinkError {
     #[error("the other side closed the connection")]
     Closed,
@@ -167,10 +168,10 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
 }
 
 /// The size limit of all unanswered requests on one connection. It allows four requests of the maximum size.
-pub const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Smaller requests count as this many bytes, so that at most 1,024 requests are in flight.
-pub const IN_FLIGHT_BYTES_MIN: usize = 64 * 1024;
+pub(crate) const IN_FLIGHT_BYTES_MIN: usize = 64 * 1024;
 
 /// Limits the total size of the unanswered requests on one connection. Both sides apply the same limit. The callee
 /// pauses reading only if the caller exceeds it, so a well-behaved caller's heartbeats are always read.

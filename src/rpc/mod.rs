@@ -38,17 +38,22 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use call_error::{CallError, ConnectError, NotSent, Unanswered};
-pub use client::{Peer, Pending};
-pub use dial::CONNECT_TIMEOUT;
+pub use call_error::CallError;
+pub(crate) use call_error::{ConnectError, NotSent, Unanswered};
+pub use client::Peer;
+pub(crate) use client::Pending;
+pub(crate) use dial::CONNECT_TIMEOUT;
 pub use endpoint::{Channel, Endpoint, Target};
-pub use frame::{FrameError, PAYLOAD_BYTES_MAX};
-pub(crate) use handshake::Callers;
-pub use handshake::{HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
+pub(crate) use frame::{FrameError, PAYLOAD_BYTES_MAX};
+pub(crate) use handshake::{Callers, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 pub use last_contact::LastContact;
 pub(crate) use last_contact::Sighting;
-pub use link::{HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT};
+pub(crate) use link::{
+    HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT,
+};
 pub use refusal::Refusal;
-pub use secret::{Secret, SecretError};
+pub(crate) use secret::Secret;
+pub use secret::SecretError;
 pub(crate) use send_gate::SendGate;
-pub use server::{Connection, Replier, Request, ResponseTooLarge};
+pub use server::Connection;
+pub(crate) use server::{Replier, Request, ResponseTooLarge};

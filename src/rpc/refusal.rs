@@ -8,6 +8,7 @@ use crate::domain::NodeId;
 /// Why a called node refuses a caller. Both sides log the same text, so it names the caller and the called node, never
 /// "this node".
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Refusal {
     #[error("the called node speaks version {called} of the peer protocol, the caller another: upgrade the older one")]
     Version { called: u8 },

@@ -14,10 +14,11 @@ use crate::text;
 /// It should be random, not a word, since any host that a node connects to can brute-force its handshake HMAC offline:
 /// `head -c 32 /dev/urandom | base64`.
 #[derive(Clone)]
-pub struct Secret(MacKey);
+pub(crate) struct Secret(MacKey);
 
 /// Why a [`Secret`] can't be loaded.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum SecretError {
     #[error("the secret file {} can't be read", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
@@ -29,15 +30,15 @@ pub enum SecretError {
 
 impl Secret {
     /// The minimum length, which gives 128 bits of security if the bytes are random.
-    pub const LEN_BYTES_MIN: usize = 16;
+    pub(crate) const LEN_BYTES_MIN: usize = 16;
     /// The maximum length. Anything longer probably comes from the wrong file.
-    pub const LEN_BYTES_MAX: usize = 4096;
+    pub(crate) const LEN_BYTES_MAX: usize = 4096;
 
     /// Creates a secret from `bytes`, ignoring surrounding ASCII whitespace, which editors and `echo` add.
     ///
     /// # Errors
     /// Too short or too long.
-    pub fn new(bytes: &[u8]) -> Result<Self, SecretError> {
+    pub(crate) fn new(bytes: &[u8]) -> Result<Self, SecretError> {
         let bytes = bytes.trim_ascii();
         match bytes.len() {
             len_bytes if len_bytes < Self::LEN_BYTES_MIN => Err(SecretError::TooShort { len_bytes }),
@@ -50,7 +51,7 @@ impl Secret {
     ///
     /// # Errors
     /// Unreadable, too short or too long.
-    pub fn from_file(path: &Path) -> Result<Self, SecretError> {
+    pub(crate) fn from_file(path: &Path) -> Result<Self, SecretError> {
         Self::new(&text::read(path).map_err(|source| SecretError::Unreadable { path: path.to_owned(), source })?)
     }
 

@@ -125,13 +125,13 @@ impl Connection {
     }
 
     #[must_use]
-    pub fn hello(&self) -> &PeerHello {
+    pub(crate) fn hello(&self) -> &PeerHello {
         &self.caller.hello
     }
 
     /// Whether the caller's certificate, if it has one, allows it to announce this peer address as its own.
     #[must_use]
-    pub fn may_advertise(&self, address: &str) -> bool {
+    pub(crate) fn may_advertise(&self, address: &str) -> bool {
         self.caller.certificate.as_ref().is_none_or(|certificate| certificate.is_for(host(address)))
     }
 

@@ -3,9 +3,9 @@
 #[doc(inline)]
 pub use crate::{
     auth::KeyError,
-    consensus::SnapshotError,
+    consensus::{Fault, SnapshotError},
     http::OriginError,
-    node::{Fault, NodeError},
+    node::NodeError,
     rpc::SecretError,
     storage::{DataDirError, LogError},
     tls::TlsError,

@@ -36,6 +36,7 @@ const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Why keys can't be used.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum KeysError {
     #[error("can't read {} (--{setting})", path.display())]
     Unreadable {

@@ -55,13 +55,13 @@ use self::shutdown::{stop_tasks, wait_for};
 pub use self::startup_report::{ServerEvent, StartupReport};
 use self::tls::Certificates;
 use crate::config::{ClusterSecret, Config, ConfigError};
+#[doc(inline)]
+pub use crate::consensus::Expelled;
 use crate::http::{self, Api};
 pub(crate) use crate::node::remedy::Remedy;
-pub(crate) use crate::node::{BackupOrigin, RecoveredCluster, RecoveryDataLoss, RecoveryPlan, restore_stream};
-#[doc(inline)]
-pub use crate::node::{
-    BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
-    restore_backup,
+pub(crate) use crate::node::{
+    BackupOrigin, BackupSummary, DisasterRecoveryError, NewClusterError, RecoveredCluster, RecoveryDataLoss,
+    RecoveryPlan, RecoveryPoint, force_new_cluster, inspect_backup, restore_backup, restore_stream,
 };
 use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 use crate::peer;

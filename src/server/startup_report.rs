@@ -9,6 +9,7 @@ use crate::domain::NodeId;
 
 /// A lifecycle event of a server, or its periodic status.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum ServerEvent<'a> {
     /// The node is ready. Sent once.
     Serves(&'a StartupReport),
@@ -21,6 +22,7 @@ pub enum ServerEvent<'a> {
 /// Addresses and ids of a node that is ready: printed for people, and written to `--ready-file` for programs.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
+#[non_exhaustive]
 pub struct StartupReport {
     pub version: String,
     pub pid: u32,

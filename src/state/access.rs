@@ -8,20 +8,20 @@ use super::{Machine, Quotas};
 use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 
 /// The default limit on tickets in the cluster. Each ticket takes a few kilobytes at most.
-pub const TICKETS_MAX: u64 = 50_000;
+pub(crate) const TICKETS_MAX: u64 = 50_000;
 
 /// The default limit on revocations in force. A revocation is never evicted, because that would restore access.
-pub const REVOCATIONS_MAX: u64 = 10_000;
+pub(crate) const REVOCATIONS_MAX: u64 = 10_000;
 
 /// Temporary read access, for clients that can't send a token. It is revoked together with the token that created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     /// The identity of the token that created this ticket.
-    pub identity: TokenIdentity,
-    pub subscribe: Vec<Pattern>,
-    pub presence: Vec<Pattern>,
+    pub(crate) identity: TokenIdentity,
+    pub(crate) subscribe: Vec<Pattern>,
+    pub(crate) presence: Vec<Pattern>,
     /// Presence data, shown to other users in the member lists of topics.
-    pub data: Option<MemberData>,
+    pub(crate) data: Option<MemberData>,
 }
 
 impl Ticket {
@@ -167,13 +167,13 @@ impl Machine {
 
     /// A ticket and its expiry.
     #[must_use]
-    pub fn ticket(&self, id: TicketId) -> Option<(&Ticket, Timestamp)> {
+    pub(crate) fn ticket(&self, id: TicketId) -> Option<(&Ticket, Timestamp)> {
         self.access.tickets.get(&id).map(|item| (&item.value, item.expires_at))
     }
 
     /// Whether a token or ticket that was accepted earlier has been revoked.
     #[must_use]
-    pub fn is_revoked(&self, identity: &TokenIdentity) -> bool {
+    pub(crate) fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         self.access.is_revoked(identity)
     }
 
@@ -188,7 +188,7 @@ impl Machine {
 
     /// Increases with each revocation that is applied. Zero means that nothing is revoked.
     #[must_use]
-    pub fn revocations(&self) -> u64 {
+    pub(crate) fn revocations(&self) -> u64 {
         self.access.revocations_applied
     }
 }

@@ -51,41 +51,35 @@ mod read;
 mod tests;
 mod topics;
 
-pub(crate) use access::Revocation;
-pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
+pub(crate) use access::{REVOCATIONS_MAX, Revocation, TICKETS_MAX, Ticket};
 pub(crate) use limits::Limits;
-pub use log::codec::CodecError;
+pub(crate) use log::codec::CodecError;
 pub(crate) use log::{
     Command, DedupWindow, EncodedCommand, Entry, Event, FormatVersion, Outcome, Published, Quotas, Refusal, Reply,
     serialize_outcomes,
 };
-pub use machine::Machine;
+pub(crate) use machine::Machine;
 pub(crate) use multi_topic::{BatchItem, ItemRefusal, TopicMessages};
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
 pub(crate) use persist::check::CheckpointSummary;
-pub use persist::checkpoint::Checkpoint;
-pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
-pub(crate) use persist::eviction;
+pub(crate) use persist::checkpoint::Checkpoint;
+pub(crate) use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
 pub(crate) use persist::repair::{DamagedRowContent, MissingMessages, PackedRows, TopicLoss, pack_for_repair};
-pub use persist::restore::{Inconsistency, RestoreError};
-pub(crate) use persist::restore::{MachineBuilder, RowCounts};
-pub use persist::rows;
+pub(crate) use persist::restore::{Inconsistency, MachineBuilder, RestoreError, RowCounts};
 pub(crate) use persist::salvage::{LostTopic, Salvage};
-pub(crate) use presence::{EncodedList, MemberLimit};
-pub use presence::{
-    MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
-    UserStatus,
+pub(crate) use persist::{eviction, rows};
+pub(crate) use presence::{
+    EncodedList, MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, MemberLimit, PresenceEntry, PresentUser,
+    Roster, RosterChange, UserStatus,
 };
-pub use read::gap::{Gap, Missed};
-pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
+pub(crate) use read::gap::{Gap, Missed};
+pub(crate) use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use read::history_scan::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};
 pub(crate) use read::search::Search;
 pub(crate) use read::unread::UnreadMessages;
 pub(crate) use topics::TopicInfo;
-pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
+pub(crate) use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
-pub use topics::tombstones::TOMBSTONES_MAX;
-pub use topics::topic::TopicId;
+pub(crate) use topics::tombstones::TOMBSTONES_MAX;
+pub(crate) use topics::topic::TopicId;
 pub(crate) use topics::unindexed::UnindexedTopics;
-
-pub use crate::domain::POLICIES_MAX;

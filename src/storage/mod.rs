@@ -12,18 +12,16 @@ mod set_aside;
 mod space;
 mod store;
 
-pub(crate) use data_dir::UnfinishedCommand;
-pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
+pub use data_dir::DataDirError;
+pub(crate) use data_dir::{BootstrapPlanFile, DataDir, Identity, UnfinishedCommand};
 pub(crate) use descriptors::lacks_descriptors;
 pub(crate) use durable::link_into;
-pub(crate) use log::SalvagedLog;
-pub use log::{Log, LogError, LogFailure, LogMetrics, LogOptions, LogState};
+pub use log::{Log, LogError, LogOptions, LogState};
+pub(crate) use log::{LogFailure, LogMetrics, SalvagedLog};
 pub(crate) use set_aside::SetAside;
 pub(crate) use space::{Ballast, Space};
-pub use store::{
-    Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
-};
+pub use store::{Change, Export, KEY_BYTES_MAX, Row, Store, StoreError, VALUE_BYTES_MAX};
 pub(crate) use store::{
-    DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, SalvagedStore, Staging, VirtualExport,
-    disk_bytes_for_import,
+    DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, Rows, SalvagedStore, Staging,
+    VirtualExport, disk_bytes_for_import, exported_rows, verify_export,
 };

@@ -36,7 +36,7 @@ pub(crate) struct Supervisor {
 
 #[derive(Clone, Debug, Error)]
 #[error("the task \"{task}\" panicked: {message}")]
-pub(crate) struct Panic {
+pub struct Panic {
     pub(crate) task: &'static str,
     pub(crate) message: String,
 }

@@ -11,7 +11,7 @@ use super::{HIDDEN, TextError};
 /// A file, or an environment variable that holds a file's content. `Debug` and `Display` show only its
 /// [name](Self::name).
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Input(Source);
+pub struct Input(Source);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
@@ -21,7 +21,7 @@ enum Source {
 
 impl Input {
     /// Creates an input for a file. Does blocking I/O to decide whether the path is safe to show in messages.
-    pub(crate) fn file(path: impl Into<PathBuf>) -> Self {
+    pub fn file(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         Self(Source::File { is_shown: is_file_name(&path), path })
     }

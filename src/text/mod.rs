@@ -16,7 +16,8 @@ use std::path::Path;
 use encoding_rs::{Encoding, UTF_8};
 use thiserror::Error;
 
-pub(crate) use self::input::{Input, is_file_name};
+pub use self::input::Input;
+pub(crate) use self::input::is_file_name;
 pub(crate) use self::pasted::{Debris, Lookalike};
 pub(crate) use self::public::{Placeholders, PublicText};
 pub(crate) use self::secret_url::SecretUrl;

@@ -20,7 +20,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Accepts TLS connections of clients. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Acceptor(Arc<Reloadable<Server, 2>>);
+pub(crate) struct Acceptor(Arc<Reloadable<Server, 2>>);
 
 #[derive(Debug)]
 struct Server {
@@ -30,7 +30,7 @@ struct Server {
 
 /// Why a TLS connection failed.
 #[derive(Debug, Error)]
-pub enum AcceptError {
+pub(crate) enum AcceptError {
     /// The client sends plain HTTP. Nothing was read from the socket.
     #[error("the client doesn't use TLS")]
     Plain(TcpStream),
@@ -61,7 +61,7 @@ impl Acceptor {
 
     /// When the certificate expires.
     #[must_use]
-    pub fn expires(&self) -> Timestamp {
+    pub(crate) fn expires(&self) -> Timestamp {
         self.0.current().expires
     }
 }

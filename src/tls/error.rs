@@ -10,6 +10,7 @@ use thiserror::Error;
 
 /// Why a certificate or key can't be used.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum TlsError {
     #[error("{} can't be read", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
@@ -41,7 +42,7 @@ pub enum TlsError {
 
 /// Why a TLS handshake failed, for causes that a user can fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsFault {
+pub(crate) enum TlsFault {
     /// The other side doesn't use TLS.
     Plain,
     /// The certificate of the other side is a CA certificate, not a server certificate.
@@ -54,7 +55,7 @@ pub enum TlsFault {
 impl TlsFault {
     /// Searches an error's sources for one of these faults. Returns `None` if there is none.
     #[must_use]
-    pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
+    pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         match error.downcast_ref() {
             Some(rustls::Error::InvalidMessage(_)) => return Some(Self::Plain),
             Some(rustls::Error::InvalidCertificate(invalid)) => return Some(Self::from_certificate_error(invalid)),

@@ -26,13 +26,14 @@ use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
-pub use self::acceptor::{AcceptError, Acceptor};
+pub(crate) use self::acceptor::{AcceptError, Acceptor};
 pub(crate) use self::client::{CertificateFault, ClientTls, Trust};
 // `TlsError`: a local certificate or key is unusable. `TlsFault`: why a handshake failed.
-pub use self::error::{TlsError, TlsFault};
-pub(crate) use self::mutual::is_certificate_error;
-pub use self::mutual::{MutualTls, PeerCertificate, Stream, is_tls_error};
-pub use self::pem::expires;
+pub use self::error::TlsError;
+pub(crate) use self::error::TlsFault;
+pub use self::mutual::MutualTls;
+pub(crate) use self::mutual::{PeerCertificate, Stream, is_certificate_error, is_tls_error};
+pub(crate) use self::pem::expires;
 pub(crate) use self::socket::{Handshake, TlsSocket};
 
 /// The crypto provider for all connections, independent of the default of the process.

@@ -76,7 +76,7 @@ impl MutualTls {
 
     /// When the certificate expires.
     #[must_use]
-    pub fn expires(&self) -> Timestamp {
+    pub(crate) fn expires(&self) -> Timestamp {
         self.0.current().expires
     }
 }
@@ -84,7 +84,7 @@ impl MutualTls {
 impl PeerCertificate {
     /// Whether the certificate is valid for a host: a name, or an IP address without brackets.
     #[must_use]
-    pub fn is_for(&self, host: &str) -> bool {
+    pub(crate) fn is_for(&self, host: &str) -> bool {
         let (Ok(certificate), Ok(name)) = (ParsedCertificate::try_from(&self.0), ServerName::try_from(host)) else {
             return false;
         };
@@ -100,7 +100,7 @@ impl fmt::Debug for PeerCertificate {
 
 /// Whether a connection failed with a TLS error rather than a socket error.
 #[must_use]
-pub fn is_tls_error(error: &io::Error) -> bool {
+pub(crate) fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|source| source.is::<rustls::Error>())
 }
 

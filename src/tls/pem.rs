@@ -72,7 +72,7 @@ impl Identity {
 
 /// When a certificate in DER expires. `None` if it is malformed.
 #[must_use]
-pub fn expires(certificate: &[u8]) -> Option<Timestamp> {
+pub(crate) fn expires(certificate: &[u8]) -> Option<Timestamp> {
     validity(&CertificateDer::from(certificate)).map(|[_, expires]| expires)
 }
 

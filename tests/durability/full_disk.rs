@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use repl::storage::{Change, Store, StoreError};
+use repl::testing::{Change, Store, StoreError};
 use tempfile::TempDir;
 
 use super::ext4::Ext4;

@@ -121,6 +121,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("main", &["cli"]),
+    ("testing", &["text", "config", "storage", "tls", "rpc", "consensus", "cli"]),
 ];
 
 /// Any module may import it in its tests.

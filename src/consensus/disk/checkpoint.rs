@@ -20,16 +20,16 @@ use crate::task;
 
 /// When to take a checkpoint: whichever limit is reached first.
 #[derive(Clone, Copy, Debug)]
-pub struct CheckpointOptions {
+pub(crate) struct CheckpointOptions {
     /// A checkpoint is due once this many bytes were appended to the Raft log, or evicted from the store, since the
     /// last one.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// A checkpoint is due once this many rows have changed since the last one.
-    pub rows: usize,
+    pub(crate) rows: usize,
     /// A checkpoint is due this long after the last one, if entries were applied in the meantime.
-    pub interval: Duration,
+    pub(crate) interval: Duration,
     /// Segments of the log that are always kept, so that a follower that was down for a while needs no snapshot.
-    pub log_keep_segments: u64,
+    pub(crate) log_keep_segments: u64,
 }
 
 impl Default for CheckpointOptions {

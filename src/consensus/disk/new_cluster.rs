@@ -25,7 +25,7 @@ use crate::storage::{Log, LogError, Row, Store, StoreError};
 
 /// No new cluster could be made.
 #[derive(Debug, Error)]
-pub enum NewClusterError {
+pub(crate) enum NewClusterError {
     /// The key-value records of the backup or the checkpoint can't be read.
     #[error(transparent)]
     Rows(#[from] SnapshotError),
@@ -58,32 +58,32 @@ impl From<StoreError> for NewClusterError {
 
 /// Summary of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BackupSummary {
+pub(crate) struct BackupSummary {
     /// The last applied entry.
-    pub entry: LogIndex,
+    pub(crate) entry: LogIndex,
     /// The position of the newest message.
-    pub position: Position,
+    pub(crate) position: Position,
     /// The timestamp of the last applied entry.
-    pub time: Timestamp,
-    pub topics: usize,
+    pub(crate) time: Timestamp,
+    pub(crate) topics: usize,
     /// Retained messages, including those of the Mercure hub.
-    pub messages: u64,
+    pub(crate) messages: u64,
 }
 
 /// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecoveryPoint {
+pub(crate) struct RecoveryPoint {
     /// The index of the last entry that the new cluster inherits.
-    pub entry: LogIndex,
+    pub(crate) entry: LogIndex,
     /// The cluster time as of the last inherited entry.
-    pub time: Timestamp,
+    pub(crate) time: Timestamp,
 }
 
 /// Reads and checks a whole backup. Blocks.
 ///
 /// # Errors
 /// The file is damaged, truncated, not a backup, or of another version.
-pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
+pub(crate) fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
     Ok(validate_backup(backup, |_| {})?.0)
 }
 
@@ -102,7 +102,7 @@ pub(super) fn validate_backup(
 ///
 /// # Errors
 /// The backup is [invalid](inspect_backup), in which case nothing was written, or the disk can't be written.
-pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
+pub(crate) fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
     let (summary, checkpoint_meta, applied) = validate_backup(backup, |_| {})?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
 
@@ -119,7 +119,7 @@ pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSumm
 ///
 /// # Errors
 /// The node's data is incomplete, or the disk can't be written.
-pub fn force_new_cluster(
+pub(crate) fn force_new_cluster(
     log: &Log,
     state_dir: &Path,
     node: NodeId,

@@ -44,7 +44,7 @@ use crate::task;
 
 /// The state that consensus starts with.
 #[derive(Debug)]
-pub struct Recovered {
+pub(crate) struct Recovered {
     pub(in crate::consensus) log: Log,
     pub(in crate::consensus) store: Store,
     pub(in crate::consensus) machine: Machine,
@@ -53,6 +53,7 @@ pub struct Recovered {
 
 /// The state could not be recovered. No acknowledged data was discarded.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum RecoveryError {
     /// Neither the log nor another node can replace the store.
     #[error(
@@ -156,7 +157,7 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
 ///
 /// # Errors
 /// See [`RecoveryError`].
-pub async fn recover(
+pub(crate) async fn recover(
     log: Log,
     state_dir: &Path,
     incoming_dir: &Path,

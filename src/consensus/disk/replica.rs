@@ -27,11 +27,11 @@ const REMEMBERED_TERMS_MAX: usize = 256;
 
 /// How far this node has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// The index of the last applied entry, or `None` if no entry was applied yet.
-    pub index: Option<LogIndex>,
+    pub(crate) index: Option<LogIndex>,
     /// The position of the last message.
-    pub position: Position,
+    pub(crate) position: Position,
 }
 
 /// A checkpoint failed. The data on disk is intact; this node must stop.
@@ -41,7 +41,7 @@ pub struct CheckpointError(#[source] Arc<StoreError>);
 
 /// The applied state. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Replica {
+pub(crate) struct Replica {
     inner: Arc<Inner>,
 }
 
@@ -117,7 +117,7 @@ impl Replica {
     }
 
     /// Reads the state machine. `read` must be short: applying waits for it. Blocks while the node loads a snapshot.
-    pub fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
         let mut state = self.inner.state.read();
         if !state.has_topics {
             drop(state);
@@ -137,7 +137,7 @@ impl Replica {
 
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
     #[must_use]
-    pub fn store(&self) -> Store {
+    pub(crate) fn store(&self) -> Store {
         self.inner.store.read().clone()
     }
 
@@ -155,13 +155,13 @@ impl Replica {
 
     /// Watches this node's applied index and message position.
     #[must_use]
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.progress.subscribe()
     }
 
     /// Watches token revocations. Updated before later messages reach any subscriber.
     #[must_use]
-    pub fn revocations(&self) -> watch::Receiver<u64> {
+    pub(crate) fn revocations(&self) -> watch::Receiver<u64> {
         self.inner.revocation_version.subscribe()
     }
 

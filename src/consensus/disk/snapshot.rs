@@ -56,6 +56,7 @@ pub(super) const REASON_SNAPSHOT_NEEDS_SPACE: &str = "a snapshot of another node
 
 /// A snapshot could not be fetched or installed. Retrying is safe.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum SnapshotError {
     #[error("the snapshot's source doesn't respond")]
     Source(#[from] CallError),

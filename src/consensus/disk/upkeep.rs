@@ -20,7 +20,7 @@ use crate::task;
 
 /// No more checkpoints can be taken: this node must stop.
 #[derive(Debug, Error)]
-pub enum CompactionError {
+pub(crate) enum CompactionError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error("consensus has stopped")]

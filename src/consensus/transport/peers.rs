@@ -24,7 +24,7 @@ type ConnectionKey = (String, Option<NodeId>, Channel);
 
 /// The connections to the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     local: Endpoint,
     connections: Arc<Mutex<HashMap<ConnectionKey, Peer>>>,
     addresses: Arc<Mutex<Addresses>>,
@@ -43,20 +43,20 @@ struct Addresses {
 
 impl Peers {
     #[must_use]
-    pub fn new(local: Endpoint) -> Self {
+    pub(crate) fn new(local: Endpoint) -> Self {
         Self { local, connections: Arc::default(), addresses: Arc::default(), next_append_session: Arc::default() }
     }
 
     /// This node's identity and credentials.
     #[must_use]
-    pub fn local(&self) -> &Endpoint {
+    pub(crate) fn local(&self) -> &Endpoint {
         &self.local
     }
 
     /// Returns the shared connection to `address`, where `node` is expected if it is given. If that node has announced
     /// a new address, the new address is used instead. The connection is opened on first use.
     #[must_use]
-    pub fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
+    pub(crate) fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
         let announced = node.and_then(|node| self.addresses.lock().announced.get(&node).cloned());
         let address = announced.as_deref().unwrap_or(address);
 

@@ -23,7 +23,7 @@ pub(in crate::consensus) fn timeout_scale_for(current: u32, round_trip: Duration
 
 impl Consensus {
     /// Records how long another node took to respond to a small request.
-    pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
+    pub(crate) fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
         self.inner.latency.record(node, round_trip, &membership);
 

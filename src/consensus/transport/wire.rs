@@ -238,6 +238,7 @@ pub(crate) enum AnnounceReply {
 
 /// Why the cluster rejects a node, which must then stop.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Expelled {
     /// An operator has removed the node, or another node has replaced it. Its id is never reused.
     #[error(

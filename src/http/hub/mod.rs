@@ -35,7 +35,7 @@ const DEFAULT_COOKIE_NAMES: [&str; 2] = ["__Secure-mercure_access_token", "mercu
 
 /// Keys and settings of the Mercure hub.
 #[derive(Debug)]
-pub struct Hub {
+pub(crate) struct Hub {
     pub(crate) publishers: Arc<TokenVerifier>,
     pub(crate) subscribers: Arc<TokenVerifier>,
     /// Which tokens are accepted.

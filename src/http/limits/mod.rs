@@ -41,7 +41,7 @@ impl fmt::Display for RateLimitKey {
 
 /// A per-client rate limit; unlimited by default. Clones share the same buckets.
 #[derive(Clone, Debug, Default)]
-pub struct RateLimiter {
+pub(crate) struct RateLimiter {
     buckets: Option<Arc<TokenBuckets<RateLimitKey>>>,
     /// The daily quota, which counts bytes in the limiter for publishes, and topics in the limiter for creations.
     pub(super) quota: DailyQuota,
@@ -51,14 +51,14 @@ impl RateLimiter {
     /// Limits the messages that a client may publish per second, with a burst of ten seconds' worth. A larger batch
     /// overdraws the client's token bucket, which delays their later publishes.
     #[must_use]
-    pub fn for_publishes(per_second: u32) -> Self {
+    pub(crate) fn for_publishes(per_second: u32) -> Self {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
     }
 
     /// Topics and stream tickets that a client may create per minute.
     /// Allows a burst of one minute's worth.
     #[must_use]
-    pub fn for_creations(per_minute: u32) -> Self {
+    pub(crate) fn for_creations(per_minute: u32) -> Self {
         Self::new(f64::from(per_minute) / 60.0, f64::from(per_minute))
     }
 
@@ -106,12 +106,12 @@ impl RateLimiter {
 
 /// How many streams a client may have open on this node; unlimited by default. Clones share the count.
 #[derive(Clone, Debug)]
-pub struct StreamLimit(Arc<ConcurrencyLimit<RateLimitKey>>);
+pub(crate) struct StreamLimit(Arc<ConcurrencyLimit<RateLimitKey>>);
 
 impl StreamLimit {
     /// Allows at most `max` streams per client.
     #[must_use]
-    pub fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self(ConcurrencyLimit::new(max))
     }
 

@@ -3,15 +3,15 @@
 use super::Problem;
 use crate::auth::{ClaimError, HubTokenError, TokenError};
 use crate::domain::{
-    CursorError, EventTypeError, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError, TopicNameError,
-    UserIdError, json_error,
+    CursorError, EventTypeError, HeadersError, IdempotencyKeyError, JsonError, NodeId, POLICIES_MAX, PatternError,
+    TopicNameError, UserIdError, json_error,
 };
 use crate::http::ErrorCode;
 use crate::mercure::{SelectorError, UpdateError};
 use crate::node::{
     AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX, WriteError,
 };
-use crate::state::{POLICIES_MAX, Refusal};
+use crate::state::Refusal;
 
 impl From<WriteError> for Problem {
     fn from(error: WriteError) -> Self {

@@ -29,7 +29,7 @@ const TYPE_PREFIX: &str = "urn:repl:problem:";
 /// Why a request failed, in a form that is safe to send: `detail` tells the client what to do. What only the operator
 /// may see is logged when the problem is created.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Problem {
+pub(crate) struct Problem {
     code: ErrorCode,
     detail: String,
     extra_json_fields: Vec<(&'static str, Value)>,
@@ -63,7 +63,7 @@ impl Problem {
 
     /// Adds a field to the problem's JSON object.
     #[must_use]
-    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+    pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.extra_json_fields.push((name, value.into()));
         self
     }
@@ -88,19 +88,19 @@ impl Problem {
 
     /// Says which line of a batch has the problem, counted from 1.
     #[must_use]
-    pub fn at_line(mut self, line: usize) -> Self {
+    pub(crate) fn at_line(mut self, line: usize) -> Self {
         self.detail = format!("Line {line}: {}", self.detail);
         self.with("line", line)
     }
 
     /// An internal server error. The cause is only logged.
-    pub fn internal(error: &(dyn Error + 'static)) -> Self {
+    pub(crate) fn internal(error: &(dyn Error + 'static)) -> Self {
         error!(error, "a request failed");
         Self::failed()
     }
 
     /// An internal server error whose cause has been logged.
-    pub fn failed() -> Self {
+    pub(crate) fn failed() -> Self {
         Self::new(
             ErrorCode::Internal,
             "Internal server error; see the server log. Retry a write only with an Idempotency-Key.",
@@ -153,7 +153,7 @@ impl Problem {
         }
     }
 
-    pub fn topic_not_found() -> Self {
+    pub(crate) fn topic_not_found() -> Self {
         Self::new(
             ErrorCode::TopicNotFound,
             "This topic doesn't exist, or your token grants no access to it. Create it with `POST /topics`, or run \
@@ -199,14 +199,14 @@ impl Problem {
     }
 
     /// There is no such topic policy.
-    pub fn policy_not_found() -> Self {
+    pub(crate) fn policy_not_found() -> Self {
         Self::new(
             ErrorCode::PolicyNotFound,
             "There is no policy for exactly this pattern. `/policies` lists all of them.",
         )
     }
 
-    pub fn presence_off() -> Self {
+    pub(crate) fn presence_off() -> Self {
         Self::new(
             ErrorCode::PresenceOff,
             "Presence is turned off for this topic. Turn it on with `PATCH /topics/{topic}` and `{\"presence\":true}`.",

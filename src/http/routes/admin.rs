@@ -37,7 +37,7 @@ use crate::text::with_causes;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves the admin socket until `stop`.
-pub async fn serve_admin(listener: UnixListener, api: Api, stop: CancellationToken) {
+pub(crate) async fn serve_admin(listener: UnixListener, api: Api, stop: CancellationToken) {
     let served = axum::serve(listener, routes(Arc::clone(api.app()))).with_graceful_shutdown(stop.cancelled_owned());
     if let Err(error) = served.await {
         warn!(error = &error as &dyn std::error::Error, "admin socket closed");

@@ -75,29 +75,29 @@ const STOP_GRACE: Duration = Duration::from_millis(250);
 
 /// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// The most open connections. Further ones are closed at once: an `EventSource` then retries later, maybe on another
     /// node. Some are reserved for requests other than streams.
-    pub connections_max: usize,
+    pub(crate) connections_max: usize,
     /// Open connections from one IPv4 address, or from the /64 of an IPv6 address.
-    pub connections_per_address_max: usize,
+    pub(crate) connections_per_address_max: usize,
     /// New connections from one address per second. Allows a burst of ten seconds' worth.
-    pub connection_rate_max: u32,
+    pub(crate) connection_rate_max: u32,
     /// Whether the limits for each address apply to loopback. By default they don't: its connections are mostly those
     /// of a proxy.
-    pub limits_loopback: bool,
+    pub(crate) limits_loopback: bool,
     /// The timeout for a TLS handshake, including the wait for [`Self::handshakes_max`].
-    pub handshake_timeout: Duration,
+    pub(crate) handshake_timeout: Duration,
     /// How many TLS handshakes may use the CPU at once. Ten times as many may wait for the CPU or for their clients.
-    pub handshakes_max: usize,
+    pub(crate) handshakes_max: usize,
     /// The timeout for a request's head, from its first byte to its last.
-    pub head_timeout: Duration,
+    pub(crate) head_timeout: Duration,
     /// How long a connection may be idle between two requests.
-    pub idle_timeout: Duration,
+    pub(crate) idle_timeout: Duration,
     /// The timeout for a write that makes no progress, or that the client's network doesn't acknowledge.
-    pub write_stall_timeout: Duration,
+    pub(crate) write_stall_timeout: Duration,
     /// How long requests in flight may take to finish when the server stops.
-    pub drain_timeout: Duration,
+    pub(crate) drain_timeout: Duration,
 }
 
 impl Default for Limits {

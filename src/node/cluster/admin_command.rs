@@ -12,7 +12,7 @@ use crate::rpc::Channel;
 
 /// Why an operator's command was not executed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum AdminCommandError {
+pub(crate) enum AdminCommandError {
     #[error(transparent)]
     Refused(AdminCommandRefused),
     /// No leader was found in time. Retrying is safe.
@@ -45,7 +45,7 @@ impl Node {
     ///
     /// # Errors
     /// See [`AdminCommandError`].
-    pub async fn execute_admin_command(
+    pub(crate) async fn execute_admin_command(
         &self,
         command: AdminCommand,
         deadline: Instant,

@@ -23,7 +23,7 @@ impl Node {
     /// The nodes that take streams, the best one for a new stream first. The order is random within limits, so that
     /// clients that all take the first don't all go to one node.
     #[must_use]
-    pub fn nodes_for_stream(&self) -> Vec<NodeView> {
+    pub(crate) fn nodes_for_stream(&self) -> Vec<NodeView> {
         rank_for_new_stream(self.cluster().nodes)
     }
 }

@@ -75,7 +75,7 @@ impl Drain {
 
 impl Node {
     /// Completes shortly after an operator tells this node to stop.
-    pub async fn stop_requested(&self) {
+    pub(crate) async fn stop_requested(&self) {
         self.inner.drain.stop_requested.cancelled().await;
         sleep(DRAIN_RESPONSE_GRACE).await;
     }
@@ -83,7 +83,7 @@ impl Node {
     /// Lets a change of voters finish and the webhook deliver the outbox rows that only this node has. Then transfers
     /// leadership, and sends the streams to other nodes. Returns once all streams are closed or have used up their time
     /// to move, or immediately if no other node can take them.
-    pub async fn drain(&self) {
+    pub(crate) async fn drain(&self) {
         self.inner.drain.begun.cancel();
         let voters_changed = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change());
         let _ = tokio::join!(voters_changed, self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT));

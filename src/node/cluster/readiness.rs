@@ -16,7 +16,7 @@ impl Node {
     ///
     /// # Errors
     /// The reason why it is not ready.
-    pub fn readiness(&self) -> Result<(), NotReady> {
+    pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         readiness(&self.inner.observer.state())
     }
 

@@ -16,7 +16,7 @@ const ADDRESSES_MAX: usize = 64;
 
 /// An address at which other nodes may be found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seed {
+pub(crate) enum Seed {
     /// `HOST:PORT`; if the host has several addresses, a node may be at each.
     Address(String),
     /// A name whose SRV records have the hosts and ports.

@@ -12,47 +12,47 @@ use crate::node::Node;
 
 /// A member of the cluster, as this node sees it.
 #[derive(Clone, Debug)]
-pub struct NodeView {
-    pub id: NodeId,
-    pub role: Role,
+pub(crate) struct NodeView {
+    pub(crate) id: NodeId,
+    pub(crate) role: Role,
     /// The URL at which clients reach the node.
-    pub client_url: String,
+    pub(crate) client_url: String,
     /// The `host:port` at which other nodes reach the node.
-    pub peer_addr: String,
-    pub state: NodeState,
+    pub(crate) peer_addr: String,
+    pub(crate) state: NodeState,
     /// The position of the last message that the node has applied, as of its last response.
-    pub applied: Position,
+    pub(crate) applied: Position,
     /// For how long the member has been silent, counted at most from the local node's start. `None` if the member
     /// responds.
-    pub silence: Option<Duration>,
+    pub(crate) silence: Option<Duration>,
     /// How many messages the node lags behind the most advanced node. `None` if it doesn't respond.
-    pub lag: Option<u64>,
+    pub(crate) lag: Option<u64>,
     /// The node's CPU usage over all cores, from 0 to 1. `None` if it is unknown, or the node doesn't respond.
-    pub cpu: Option<f64>,
+    pub(crate) cpu: Option<f64>,
     /// The node's number of cores, or 0 if it has never responded.
-    pub cores: u32,
+    pub(crate) cores: u32,
     /// The number of the node's open client connections, or 0 if it doesn't respond.
-    pub connections: u64,
+    pub(crate) connections: u64,
     /// The version of the program that the node runs. It is empty if the node has never responded.
-    pub version: String,
+    pub(crate) version: String,
     /// How far the node's clock is from cluster time. `None` if the node doesn't respond or doesn't report its clock.
-    pub clock_offset: Option<ClockOffset>,
+    pub(crate) clock_offset: Option<ClockOffset>,
 }
 
 /// The cluster, as this node sees it.
 #[derive(Clone, Debug)]
-pub struct ClusterView {
-    pub cluster: Uuid,
+pub(crate) struct ClusterView {
+    pub(crate) cluster: Uuid,
     /// The id of the node whose view this is.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// The leader, if this node is in contact with one.
-    pub leader: Option<NodeId>,
-    pub term: u64,
-    pub nodes: Vec<NodeView>,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) term: u64,
+    pub(crate) nodes: Vec<NodeView>,
 }
 
 impl ClusterView {
-    pub fn voters(&self) -> impl Iterator<Item = &NodeView> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes.iter().filter(|node| node.role != Role::Learner)
     }
 
@@ -92,7 +92,7 @@ impl NodeView {
 impl Node {
     /// The cluster, as this node sees it.
     #[must_use]
-    pub fn cluster(&self) -> ClusterView {
+    pub(crate) fn cluster(&self) -> ClusterView {
         let consensus = &self.inner.consensus;
         ClusterView::new(consensus.cluster(), self.inner.observer.state(), &clock_offsets(consensus))
     }

@@ -30,27 +30,27 @@ type Member = (NodeId, ClusterNode);
 
 /// The digests of all nodes at one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verification {
-    pub entry: LogIndex,
+pub(crate) struct Verification {
+    pub(crate) entry: LogIndex,
     /// Each node's digest, or `None` if the node didn't respond in time or has restarted since the entry. Ephemeral
     /// nodes without a digest are omitted.
-    pub nodes: Vec<(NodeId, Option<Digest>)>,
+    pub(crate) nodes: Vec<(NodeId, Option<Digest>)>,
     /// The first difference, if there is any.
-    pub difference: Option<Difference>,
+    pub(crate) difference: Option<Difference>,
 }
 
 /// The first difference between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// A node with the most common digest, and one with a different digest.
-    pub nodes: [NodeId; 2],
+    pub(crate) nodes: [NodeId; 2],
     /// The oldest topic that differs. `None` if it has been deleted since, if the difference is in something else, or
     /// if the search was cut short.
-    pub topic: Option<TopicName>,
+    pub(crate) topic: Option<TopicName>,
     /// The position of the topic's first message that is missing or different on one of them. `None` if the difference
     /// is in the topic's settings or idempotency keys, if the message has been evicted since, or if the search was cut
     /// short.
-    pub position: Option<Position>,
+    pub(crate) position: Option<Position>,
 }
 
 /// Compares the data of the nodes, and answers their requests for digests.

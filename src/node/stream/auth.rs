@@ -12,10 +12,10 @@ use crate::node::Node;
 
 /// Owner and expiry of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamAuth {
+pub(crate) struct StreamAuth {
     /// The identity of the credential. The stream also ends when the credential is revoked.
-    pub identity: TokenIdentity,
-    pub expires_at: Timestamp,
+    pub(crate) identity: TokenIdentity,
+    pub(crate) expires_at: Timestamp,
 }
 
 /// The authorization of an open stream.

@@ -138,7 +138,7 @@ impl Stream {
 
     /// Whether the stream ends because it has reached its limit of history bytes.
     #[must_use]
-    pub fn reached_replay_limit(&self) -> bool {
+    pub(crate) fn reached_replay_limit(&self) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.bytes_sent >= self.history_bytes_max)
     }
 

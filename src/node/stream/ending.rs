@@ -59,7 +59,7 @@ impl Stream {
     }
 
     /// Makes a single-topic stream end after the topic's final message.
-    pub fn end_with_topic(&mut self) {
+    pub(crate) fn end_with_topic(&mut self) {
         self.ends_with_topic = true;
         if let Phase::Live = self.phase {
             self.end_if_topic_ended();

@@ -47,7 +47,7 @@ use thiserror::Error;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::error;
 
-pub use self::auth::StreamAuth;
+pub(crate) use self::auth::StreamAuth;
 use self::auth::{ActiveAuth, wait_for_revocation};
 use self::backlog::Replay;
 pub(super) use self::cache::FrameCache;
@@ -64,8 +64,8 @@ pub(crate) use self::recheck::DeferredSessionCheck;
 use self::recheck::{Recheck, wait_for_session_check};
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
-pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
-pub use self::request::Start;
+pub(crate) use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
+pub(crate) use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::topic_search::UnreadTopicSearch;
@@ -90,11 +90,11 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The node can't open a stream now. The client should try again, here or on another node.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("this node serves no streams: {0}")]
-pub struct NotServing(#[from] pub NotReady);
+pub(crate) struct NotServing(#[from] pub NotReady);
 
 /// An open stream of one subscriber.
 #[derive(Debug)]
-pub struct Stream {
+pub(crate) struct Stream {
     node: Node,
     selection: Arc<Selection>,
     format: Encoding,
@@ -266,7 +266,7 @@ impl Node {
 
     /// The topics selected by name that were closed by a final message at or before this position.
     #[must_use]
-    pub fn ended_topics(&self, selection: &Selection, position: Position) -> Vec<TopicName> {
+    pub(crate) fn ended_topics(&self, selection: &Selection, position: Position) -> Vec<TopicName> {
         self.inner.consensus.replica().read(|machine| {
             let has_ended = |topic: &&TopicName| machine.final_position(topic).is_some_and(|last| last <= position);
             selection.topics.iter().filter(has_ended).cloned().collect()
@@ -321,7 +321,7 @@ impl Stream {
     /// Returns the next chunk, which is never empty. Only a raw stream spreads an event over several chunks. Returns
     /// `None` if the stream has ended, and the client should resume. Not cancel-safe: if the future is dropped, drop
     /// the stream too.
-    pub async fn next(&mut self) -> Option<Chunk> {
+    pub(crate) async fn next(&mut self) -> Option<Chunk> {
         let first = self.next_or_send(None).await?;
         if !self.output_queue.is_within_event() {
             return Some(first);

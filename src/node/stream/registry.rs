@@ -68,21 +68,21 @@ pub(in crate::node) struct TrackedStream {
 
 /// The metadata of a stream, fixed when it is opened.
 #[derive(Clone, Debug)]
-pub struct StreamMetadata {
+pub(crate) struct StreamMetadata {
     /// The address of the client. `None` if it has no connection.
-    pub address: Option<SocketAddr>,
+    pub(crate) address: Option<SocketAddr>,
     /// The stream's user, or `None` for an anonymous client.
-    pub user: Option<UserId>,
+    pub(crate) user: Option<UserId>,
     /// The stream's topic names and patterns.
-    pub selection: Arc<Selection>,
+    pub(crate) selection: Arc<Selection>,
     /// The number of topics and users whose presence the stream reports.
-    pub watched: usize,
+    pub(crate) watched: usize,
 }
 
 /// What a stream is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
-pub enum StreamPhase {
+pub(crate) enum StreamPhase {
     /// Waits for this node to apply what the client has seen on another node.
     Waiting,
     /// Reads the messages between the client's cursor and the start of the stream.
@@ -94,36 +94,36 @@ pub enum StreamPhase {
 
 /// A snapshot of an open stream.
 #[derive(Clone, Debug)]
-pub struct StreamView {
+pub(crate) struct StreamView {
     /// The stream's number on this node. Later streams have higher numbers.
-    pub id: u64,
-    pub profile: StreamMetadata,
+    pub(crate) id: u64,
+    pub(crate) profile: StreamMetadata,
     /// When the stream was opened.
-    pub since: Timestamp,
-    pub phase: StreamPhase,
+    pub(crate) since: Timestamp,
+    pub(crate) phase: StreamPhase,
     /// Bytes of events sent to the client.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Lag: the number of messages in the cluster after the last one sent. 0 if it is up to date with its topics.
-    pub behind: u64,
+    pub(crate) behind: u64,
     /// How long the pending write has been waiting for the client to read.
-    pub blocked: Duration,
+    pub(crate) blocked: Duration,
 }
 
 /// A node's metrics about resumed streams and slow streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamStats {
+pub(crate) struct StreamStats {
     /// Streams that resumed from a cursor and missed nothing.
-    pub resumed_whole: u64,
+    pub(crate) resumed_whole: u64,
     /// Streams that resumed from a cursor and got a gap event, since messages were missing.
-    pub resumed_with_gap: u64,
+    pub(crate) resumed_with_gap: u64,
     /// Streams that are reading stored messages now, because they have fallen behind live delivery.
-    pub slow: u64,
+    pub(crate) slow: u64,
 }
 
 impl StreamView {
     /// Whether the stream's client fails to keep up.
     #[must_use]
-    pub fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER_BLOCKED_FOR
     }
 }
@@ -131,7 +131,7 @@ impl StreamView {
 impl Node {
     /// The open streams of this node with a number above `after`, in order.
     #[must_use]
-    pub fn streams(&self, mut after: u64, limit: usize, slow_only: bool) -> Vec<StreamView> {
+    pub(crate) fn streams(&self, mut after: u64, limit: usize, slow_only: bool) -> Vec<StreamView> {
         let now = Instant::now();
         let position = self.inner.broker.position();
 

@@ -89,7 +89,7 @@ pub(crate) struct Subscriber {
 
 /// Where a stream starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     /// Start with the next message.
     Now,
     /// Start with the oldest stored message.

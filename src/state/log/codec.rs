@@ -7,7 +7,7 @@ use thiserror::Error;
 /// Bytes that this program can't read. A node that finds them in its log must stop: skipping an entry would make its
 /// state diverge.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum CodecError {
+pub(crate) enum CodecError {
     #[error("format version {found} is not known to this program, which reads version {expected}")]
     Version { found: u8, expected: u8 },
     #[error("no bytes")]

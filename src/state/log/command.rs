@@ -171,14 +171,14 @@ impl Command {
 /// An encoded command that is known to be valid. The leader can put commands of several nodes into one entry without
 /// encoding them again, and no node can put bytes into the log that would stop all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EncodedCommand(Bytes);
+pub(crate) struct EncodedCommand(Bytes);
 
 impl EncodedCommand {
     /// Checks that bytes from another node are a valid command.
     ///
     /// # Errors
     /// The bytes are not a command that this program knows.
-    pub fn parse(bytes: Bytes) -> Result<Self, CodecError> {
+    pub(crate) fn parse(bytes: Bytes) -> Result<Self, CodecError> {
         let (found, body) = FormatVersion::take(&bytes)?;
         let (command, rest) = Command::take(body)?;
         codec::expect_end(rest)?;
@@ -193,7 +193,7 @@ impl EncodedCommand {
 
     /// The encoded command, including its version byte. [`Self::parse`] accepts these bytes.
     #[must_use]
-    pub fn as_bytes(&self) -> &Bytes {
+    pub(crate) fn as_bytes(&self) -> &Bytes {
         &self.0
     }
 

@@ -76,11 +76,11 @@ impl Entry {
 /// The deduplication window: how long idempotency keys are remembered. The leader puts its own settings into each
 /// entry, so that all nodes use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DedupWindow {
+pub(crate) struct DedupWindow {
     /// How long a key is kept after its message was published, in cluster time.
-    pub max_age_ms: u64,
+    pub(crate) max_age_ms: u64,
     /// The maximum number of keys per topic.
-    pub max_keys: u64,
+    pub(crate) max_keys: u64,
 }
 
 impl Default for DedupWindow {
@@ -99,10 +99,10 @@ impl DedupWindow {
 /// Configurable limits. The leader puts its own settings into each entry, so that all nodes refuse the same commands.
 /// Lowering a limit removes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quotas {
-    pub topics: u64,
+pub(crate) struct Quotas {
+    pub(crate) topics: u64,
     /// Tickets per JWT subject, or per token if it has no subject.
-    pub subject_tickets: u64,
+    pub(crate) subject_tickets: u64,
 }
 
 impl Default for Quotas {

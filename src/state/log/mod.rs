@@ -12,10 +12,10 @@ mod outcome;
 mod tests;
 
 pub(crate) use self::command::Command;
-pub use self::command::EncodedCommand;
+pub(crate) use self::command::EncodedCommand;
 pub(crate) use self::encoding::serialize_outcomes;
 pub(crate) use self::entry::Entry;
-pub use self::entry::{DedupWindow, Quotas};
-pub use self::format::FormatVersion;
-pub use self::outcome::{Event, Published};
+pub(crate) use self::entry::{DedupWindow, Quotas};
+pub(crate) use self::format::FormatVersion;
+pub(crate) use self::outcome::{Event, Published};
 pub(crate) use self::outcome::{Outcome, Refusal, Reply};

@@ -55,13 +55,13 @@ pub(crate) enum Reply {
 
 /// The fields that the cluster assigns to a [`crate::domain::NewMessage`] to make it a [`Message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Published {
-    pub position: Position,
+pub(crate) struct Published {
+    pub(crate) position: Position,
     /// The sequence number within the topic.
-    pub seq: Seq,
-    pub created_at: Timestamp,
+    pub(crate) seq: Seq,
+    pub(crate) created_at: Timestamp,
     /// A duplicate: the idempotency key was known. Nothing was stored; the other fields are those of the first message.
-    pub repeated: bool,
+    pub(crate) repeated: bool,
 }
 
 impl Published {
@@ -119,7 +119,7 @@ pub(crate) enum Refusal {
 /// A change of the state that subscribers are notified of. A `position` field holds the position of the cluster's
 /// newest message at that time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub(crate) enum Event {
     TopicCreated {
         name: TopicName,
         position: Position,
@@ -153,7 +153,7 @@ pub enum Event {
 impl Event {
     /// The position of the message, or the last one assigned before the event.
     #[must_use]
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         match self {
             Self::TopicCreated { position, .. }
             | Self::TopicDeleted { position, .. }

@@ -23,7 +23,7 @@ const MESSAGE_OVERHEAD_BYTES: u64 = 60;
 /// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
 /// [`Self::changes`] packs the messages while the state machine keeps applying entries.
 #[derive(Debug)]
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     format: FormatVersion,
     meta: MetaRow,
     added: MetaRowExtensions,
@@ -45,7 +45,7 @@ impl Machine {
     /// [`Self::end_checkpoint`]. `None` if one is in progress.
     ///
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
-    pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
+    pub(crate) fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let frozen = self.payloads.freeze(self.position)?;
 
         // If a topic retains no message from before the frozen memtable, all of its stored messages can be deleted.
@@ -86,14 +86,14 @@ impl Machine {
 
     /// Ends a checkpoint once it is in the store. The payloads are freed only when `checkpoint` is dropped, which keeps
     /// this call short.
-    pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
+    pub(crate) fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
         debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint in progress");
         self.payloads.drop_frozen();
     }
 
     /// Estimates how many rows a checkpoint would write now, not counting idempotency keys.
     #[must_use]
-    pub fn changed_rows(&self) -> usize {
+    pub(crate) fn changed_rows(&self) -> usize {
         let topics = self.topics.changed_rows();
         topics
             + self.payloads.changed_rows(topics)
@@ -105,7 +105,7 @@ impl Machine {
 
     /// Bytes of the messages that a checkpoint would write now. Evicted ones don't count.
     #[must_use]
-    pub fn changed_bytes(&self) -> u64 {
+    pub(crate) fn changed_bytes(&self) -> u64 {
         self.payloads.changed_bytes()
     }
 
@@ -196,12 +196,12 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
 impl Checkpoint {
     /// The last log entry that the checkpoint contains.
     #[must_use]
-    pub fn applied(&self) -> LogIndex {
+    pub(crate) fn applied(&self) -> LogIndex {
         self.meta.applied
     }
 
     /// The row writes and deletions of this checkpoint, produced lazily. The caller must commit them atomically.
-    pub fn changes(&self) -> impl Iterator<Item = RowChange> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = RowChange> {
         let meta = put(RowKey::Meta, rows::encode_meta(self.format.get(), &self.meta, &self.added));
         let topics = self.topics.rows.iter().map(|(id, row)| put(RowKey::Topic(*id), row.clone()));
         let evicted = self.evicted.iter().map(|(id, deletion)| deletion.to_row_change(message_row_keys(*id)));

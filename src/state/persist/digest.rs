@@ -22,7 +22,7 @@ use crate::state::topics::topic::{Topic, TopicId};
 /// The digest of one item, or the sum of many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Digest(u64);
+pub(crate) struct Digest(u64);
 
 impl Digest {
     /// The multiplier of the hash function: 2^64 divided by the golden ratio, which is odd and mixes bits well.
@@ -59,7 +59,7 @@ impl Digest {
     }
 
     #[must_use]
-    pub const fn get(self) -> u64 {
+    pub(crate) const fn get(self) -> u64 {
         self.0
     }
 }
@@ -91,28 +91,28 @@ const VERSION: u8 = 5;
 
 /// The digest of a node's whole state at one log entry, so that nodes can be compared while writes go on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DigestCheckpoint {
-    pub entry: LogIndex,
+pub(crate) struct DigestCheckpoint {
+    pub(crate) entry: LogIndex,
     /// The position of the newest message at this entry.
-    pub position: Position,
-    pub digest: Digest,
+    pub(crate) position: Position,
+    pub(crate) digest: Digest,
     /// The digest of each topic with its messages and idempotency keys, by id.
-    pub topics: Vec<(TopicId, Digest)>,
+    pub(crate) topics: Vec<(TopicId, Digest)>,
 }
 
 /// The digests of the messages that a node retains in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicDigest {
+pub(crate) struct TopicDigest {
     /// The newest message that was evicted, or zero.
-    pub evicted: Position,
+    pub(crate) evicted: Position,
     /// The position and digest of each message, oldest first.
-    pub messages: Vec<(Position, Digest)>,
+    pub(crate) messages: Vec<(Position, Digest)>,
 }
 
 impl TopicDigest {
     /// The first message that differs or is missing on one side. Ignores those that either node has evicted.
     #[must_use]
-    pub fn first_difference(&self, other: &Self) -> Option<Position> {
+    pub(crate) fn first_difference(&self, other: &Self) -> Option<Position> {
         let after = self.evicted.max(other.evicted);
         let kept = |digest: &Self| -> BTreeSet<(Position, Digest)> {
             digest.messages.iter().filter(|(position, _)| *position > after).copied().collect()
@@ -178,7 +178,7 @@ impl Machine {
     /// The digests of the whole state and of each topic at an entry, if they are still kept. The first call collects
     /// the digests of all topics, which are available only until topics have changed a million times.
     #[must_use]
-    pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
+    pub(crate) fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         let recorded = self.recorded_digest(entry)?;
         let list = || {
             let topics = self.topic_digests(entry, TopicId::default(), usize::MAX)?;
@@ -188,13 +188,13 @@ impl Machine {
     }
 
     #[must_use]
-    pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
+    pub(crate) fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         Some(&self.topics.by_id(id)?.name)
     }
 
     /// Digests of the retained messages of a topic, up to a position.
     #[must_use]
-    pub fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
+    pub(crate) fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
         self.message_digests(id, Position::ZERO, up_to, usize::MAX)
     }
 

@@ -10,7 +10,7 @@ pub(super) mod packing;
 pub(super) mod repair;
 pub(super) mod restore;
 pub(super) mod row_set;
-pub mod rows;
+pub(crate) mod rows;
 pub(super) mod salvage;
 pub(super) mod topic_digests;
 mod topics_builder;

@@ -25,7 +25,7 @@ use crate::state::{DedupWindow, FormatVersion, Limits, Machine, OutboxBatch, Quo
 
 /// Why the state machine can't be restored. The store is damaged, or was written by another version.
 #[derive(Debug, Error)]
-pub enum RestoreError<E> {
+pub(crate) enum RestoreError<E> {
     #[error("the rows can't be read")]
     Read(#[source] E),
     /// The checkpoint's first row, which holds the format version and the state's counters, is missing.
@@ -41,7 +41,7 @@ pub enum RestoreError<E> {
 
 /// An inconsistency between rows.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum Inconsistency {
+pub(crate) enum Inconsistency {
     /// The metadata row isn't the first, or exists twice.
     #[error("there is more than one metadata row")]
     Meta,
@@ -84,7 +84,9 @@ impl Machine {
     ///
     /// # Errors
     /// The rows can't be read, are damaged or inconsistent, or have another version.
-    pub fn restore<E>(rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>) -> Result<Self, RestoreError<E>> {
+    pub(crate) fn restore<E>(
+        rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
+    ) -> Result<Self, RestoreError<E>> {
         let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
         for row in rows {
             let (key, value) = row.map_err(RestoreError::Read)?;

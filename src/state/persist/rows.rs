@@ -44,7 +44,7 @@ const UNPACKED_FORMAT: u8 = 5;
 
 /// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
 /// state. [`crate::state::Machine::restore`] ignores these rows.
-pub const RESERVED_CONSENSUS: u8 = 0x10;
+pub(crate) const RESERVED_CONSENSUS: u8 = 0x10;
 
 const META: u8 = 0x01;
 const TOPIC: u8 = 0x02;
@@ -69,7 +69,7 @@ pub(crate) type PackedKey = [u8; 17];
 pub(crate) const METADATA_KEY_BYTES: usize = 9;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RowChange {
+pub(crate) enum RowChange {
     /// Writes or replaces a row.
     Put { key: Vec<u8>, value: Vec<u8> },
     /// Deletes a row, if it exists.
@@ -103,7 +103,7 @@ impl PackedRowDeletion {
 
 /// The key range in which to look for a message. If the message is stored, it is in the last row of this range.
 #[must_use]
-pub fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
+pub(crate) fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
     RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn encode_message_index(key: &PackedKey, value: &[u8]) -> Vec<u8> {
 
 /// # Errors
 /// The row is damaged.
-pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Vec<Message>, CodecError> {
+pub(crate) fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Vec<Message>, CodecError> {
     match RowKey::parse(key) {
         Some(RowKey::Messages(_, first)) => unpack_messages(topic, first, value),
         _ => Err(CodecError::Malformed(postcard::Error::DeserializeUnexpectedEnd)),

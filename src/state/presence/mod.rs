@@ -43,13 +43,13 @@ use super::persist::row_set::RowSet;
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
 
 /// The limit on a topic's members. It is needed because every new presence subscriber receives the whole member list.
-pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
+pub(crate) const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
 
 /// The default limit on the members of all topics together.
-pub const MEMBERS_MAX: usize = 200_000;
+pub(crate) const MEMBERS_MAX: usize = 200_000;
 
 /// Topics that one user can be a member of, so that one user can't use up [`MEMBERS_MAX`].
-pub const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
+pub(crate) const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
 
 /// The maximum number of members in one event. With the largest member data, they take a quarter of a megabyte.
 const MEMBERS_PER_EVENT_MAX: usize = 256;
@@ -60,49 +60,49 @@ const REPORT_REQUESTS_KEPT_MAX: usize = 8_192;
 
 /// A user who reads a topic through some node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PresenceEntry {
-    pub topic: TopicName,
-    pub user: UserId,
-    pub data: Option<MemberData>,
+pub(crate) struct PresenceEntry {
+    pub(crate) topic: TopicName,
+    pub(crate) user: UserId,
+    pub(crate) data: Option<MemberData>,
 }
 
 /// A member of a topic, as other users see them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresentUser {
-    pub user: UserId,
+pub(crate) struct PresentUser {
+    pub(crate) user: UserId,
     /// When the user became a member, by the leader's clock.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// The presence data from the user's token.
-    pub data: Option<MemberData>,
+    pub(crate) data: Option<MemberData>,
 }
 
 /// The members of a topic, or a page of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roster {
+pub(crate) struct Roster {
     /// Increases with every presence event of the cluster. The roster includes the events up to this one.
-    pub version: u64,
+    pub(crate) version: u64,
     /// The number of all members.
-    pub count: usize,
+    pub(crate) count: usize,
     /// Sorted by user id.
-    pub members: Vec<PresentUser>,
+    pub(crate) members: Vec<PresentUser>,
 }
 
 /// How the members of a topic have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RosterChange {
-    pub joined: Vec<PresentUser>,
+pub(crate) struct RosterChange {
+    pub(crate) joined: Vec<PresentUser>,
     /// Members whose data has changed.
-    pub updated: Vec<PresentUser>,
-    pub left: Vec<UserId>,
+    pub(crate) updated: Vec<PresentUser>,
+    pub(crate) left: Vec<UserId>,
 }
 
 /// Where a user is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UserStatus {
+pub(crate) struct UserStatus {
     /// When the user came online, by the leader's clock. They have been a member of some topic ever since.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// The user's topics, each with the join time and the nodes that they read it through.
-    pub topics: Vec<(TopicName, Timestamp, Vec<NodeId>)>,
+    pub(crate) topics: Vec<(TopicName, Timestamp, Vec<NodeId>)>,
 }
 
 /// The members of all topics, numbered in the order of arrival.

@@ -12,16 +12,16 @@ use crate::state::{Machine, TOMBSTONES_MAX};
 /// is reported, so no loss goes unnoticed. A false gap is possible only for a cursor older than the last
 /// [`crate::state::TOMBSTONES_MAX`] deletions, and for names similar to the deleted ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Gap {
+pub(crate) struct Gap {
     /// A topic of this name was deleted at or after the cursor. It may have been created again.
-    pub deleted: bool,
+    pub(crate) deleted: bool,
     /// Messages after the cursor that can't be read any more.
-    pub missed: Option<Missed>,
+    pub(crate) missed: Option<Missed>,
 }
 
 /// Why messages can't be read any more. `up_to` is the position of the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missed {
+pub(crate) enum Missed {
     /// The topic's retention limits evicted the messages.
     Evicted { up_to: Position },
     /// The messages were deleted with their topic.
@@ -40,7 +40,7 @@ pub(super) struct LossCounters {
 impl Machine {
     /// What a client of a topic has missed after `cursor`.
     #[must_use]
-    pub fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
+    pub(crate) fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
         self.gap_of(name, self.topics.get(name), cursor)
     }
 

@@ -13,7 +13,7 @@ use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 /// The state machine plans a read; its caller fetches the messages later. A stored message may have been evicted by
 /// then, and its record deleted: plan again, and check for missed messages ([`crate::state::Gap`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MessageSource {
+pub(crate) enum MessageSource {
     Memory(Arc<Message>),
     /// The message is in the store, in the last row of the key range that [`crate::state::persist::rows::message_row`]
     /// returns.
@@ -26,7 +26,7 @@ pub enum MessageSource {
 
 impl MessageSource {
     #[must_use]
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         match self {
             Self::Memory(message) => message.position,
             Self::Stored { position, .. } => *position,
@@ -36,41 +36,41 @@ impl MessageSource {
 
 /// The topic and position of a message that a client will need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MessageRef {
-    pub topic: TopicName,
-    pub position: Position,
+pub(crate) struct MessageRef {
+    pub(crate) topic: TopicName,
+    pub(crate) position: Position,
 }
 
 /// The maximum size of a page. A page's first message is included even if it exceeds the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PageLimit {
-    pub messages: usize,
+pub(crate) struct PageLimit {
+    pub(crate) messages: usize,
     /// The total size of the messages, as [`Message::size_bytes`] counts it.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
+pub(crate) struct Page {
     /// Where to fetch each message from.
-    pub sources: Vec<MessageSource>,
+    pub(crate) sources: Vec<MessageSource>,
     /// Whether the page ends because of its limit, and there is more to read.
-    pub more: bool,
+    pub(crate) more: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryRange {
+pub(crate) struct HistoryRange {
     /// The exclusive lower bound.
-    pub after: Position,
+    pub(crate) after: Position,
     /// The exclusive upper bound, if any.
-    pub before: Option<Position>,
+    pub(crate) before: Option<Position>,
     /// Whether to return the newest messages first.
-    pub reverse: bool,
+    pub(crate) reverse: bool,
 }
 
 impl Machine {
     /// A page of a topic's history; `None` if there is no such topic.
     #[must_use]
-    pub fn history(&self, name: &TopicName, range: HistoryRange, limit: PageLimit) -> Option<Page> {
+    pub(crate) fn history(&self, name: &TopicName, range: HistoryRange, limit: PageLimit) -> Option<Page> {
         let topic = self.topics.get(name)?;
         let start = topic.seq_after(range.after);
         let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
@@ -85,7 +85,7 @@ impl Machine {
 
     /// A page of the messages that `refs` point to, without those that have been evicted in the meantime.
     #[must_use]
-    pub fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
+    pub(crate) fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
         let find = |MessageRef { topic, position }: &MessageRef| {
             let topic = self.topics.get(topic)?;
             let meta = topic.retained.get(topic.seq_after(cursor_before(*position)))?;

@@ -9,7 +9,7 @@ use crate::state::{FormatVersion, Machine};
 /// Bounds the expiry work of one log entry: messages evicted, keys forgotten, topics checked and deleted. Thousands of
 /// topics may be due at once; the next entries continue. Each step takes well under a microsecond, so an entry is
 /// delayed by a few milliseconds at most.
-pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
+pub(crate) const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
 
 /// With up to this many topics, the number of topics that one log entry checks for expiry has no limit of its own.
 const UNTHROTTLED_EXPIRY_TOPICS_MAX: usize = 2 * EXPIRY_CHECKS_PER_TICK;

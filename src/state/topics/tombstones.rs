@@ -11,7 +11,7 @@ use crate::state::persist::row_set::RowSet;
 
 /// The maximum number of tombstones, which take a few hundred bytes each. For topics that were deleted earlier, only
 /// upper bounds for their positions are known.
-pub const TOMBSTONES_MAX: usize = 10_000;
+pub(crate) const TOMBSTONES_MAX: usize = 10_000;
 
 /// Tombstones are dropped in batches of this size, because each drop recomputes all the patterns that summarize dropped
 /// tombstones.

@@ -24,7 +24,7 @@ use crate::state::persist::rows::{TopicLifetime, TopicRowExtensions};
 /// name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct TopicId(u64);
+pub(crate) struct TopicId(u64);
 
 impl TopicId {
     pub(in crate::state) const fn new(value: u64) -> Self {

@@ -11,7 +11,7 @@ impl DataDir {
     /// The last known addresses of the other nodes, for use before consensus runs. The addresses are only an
     /// optimization, so an unreadable file yields an empty list.
     #[must_use]
-    pub fn peers(&self) -> Vec<String> {
+    pub(crate) fn peers(&self) -> Vec<String> {
         Self::peers_at(&self.path)
     }
 
@@ -25,7 +25,7 @@ impl DataDir {
     ///
     /// # Errors
     /// [`DataDirError::Io`].
-    pub fn save_peers(&self, addresses: &[String]) -> Result<(), DataDirError> {
+    pub(crate) fn save_peers(&self, addresses: &[String]) -> Result<(), DataDirError> {
         let file = self.path.join(PEERS_FILE);
         let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
         write_atomically(&file, |out| out.write_all(text.as_bytes())).map_err(io_error("cannot write", &file))

@@ -10,14 +10,14 @@ use crate::storage::durable::write_atomically;
 /// The file with the bootstrap plan that a node accepted before its cluster formed. The handle is cheap to clone. The
 /// lock of the [`DataDir`](super::DataDir) protects the file.
 #[derive(Clone, Debug)]
-pub struct BootstrapPlanFile(pub(super) PathBuf);
+pub(crate) struct BootstrapPlanFile(pub(super) PathBuf);
 
 impl BootstrapPlanFile {
     /// Reads the encoded plan. Returns `None` if no plan is saved.
     ///
     /// # Errors
     /// [`DataDirError::Io`].
-    pub fn read(&self) -> Result<Option<Vec<u8>>, DataDirError> {
+    pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, DataDirError> {
         match fs::read(&self.0) {
             Ok(plan) => Ok(Some(plan)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -29,7 +29,7 @@ impl BootstrapPlanFile {
     ///
     /// # Errors
     /// [`DataDirError::Io`].
-    pub fn write(&self, plan: &[u8]) -> Result<(), DataDirError> {
+    pub(crate) fn write(&self, plan: &[u8]) -> Result<(), DataDirError> {
         write_atomically(&self.0, |out| out.write_all(plan)).map_err(io_error("cannot write", &self.0))
     }
 
@@ -37,13 +37,13 @@ impl BootstrapPlanFile {
     ///
     /// # Errors
     /// [`DataDirError::Io`].
-    pub fn remove(&self) -> Result<(), DataDirError> {
+    pub(crate) fn remove(&self) -> Result<(), DataDirError> {
         remove_durably(&self.0)
     }
 
     /// The error for a plan that can't be decoded.
     #[must_use]
-    pub fn damaged(&self, what: String) -> DataDirError {
+    pub(crate) fn damaged(&self, what: String) -> DataDirError {
         DataDirError::Damaged { file: self.0.clone(), what }
     }
 }

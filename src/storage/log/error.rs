@@ -11,6 +11,7 @@ use super::segment::FORMAT_VERSION;
 
 /// Why a log can't be opened, read or written.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum LogError {
     #[error("can't {action} {}", path.display())]
     Io {

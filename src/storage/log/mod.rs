@@ -62,7 +62,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::watch;
 
-pub use error::{LogError, LogFailure};
+pub use error::LogError;
+pub(crate) use error::LogFailure;
 pub(crate) use salvage::SalvagedLog;
 pub use view::LogState;
 
@@ -216,7 +217,7 @@ impl Log {
     /// Reads the existing entries of a range from the cache, without disk I/O. Returns `None` unless all of them are
     /// cached.
     #[must_use]
-    pub fn read_cached(
+    pub(crate) fn read_cached(
         &self,
         from: LogIndex,
         to_exclusive: LogIndex,
@@ -234,7 +235,7 @@ impl Log {
     /// The index of the last entry before the newest `segments` segments. Purging up to this index keeps about
     /// `segments` times [`LogOptions::segment_bytes`] of the log.
     #[must_use]
-    pub fn last_before(&self, segments: u64) -> Option<LogIndex> {
+    pub(crate) fn last_before(&self, segments: u64) -> Option<LogIndex> {
         self.handle.shared.last_index_before_newest(segments)
     }
 
@@ -274,7 +275,7 @@ impl Log {
     }
 
     /// Stops retrying writes to a full disk: the log [fails](Self::failed) instead.
-    pub fn fail_on_full_disk(&self) {
+    pub(crate) fn fail_on_full_disk(&self) {
         self.handle.shared.fail_on_full_disk();
     }
 

@@ -23,7 +23,7 @@ pub struct LogState {
 impl LogState {
     /// Whether nothing was ever written to the log.
     #[must_use]
-    pub fn is_blank(&self) -> bool {
+    pub(crate) fn is_blank(&self) -> bool {
         *self == Self::default()
     }
 

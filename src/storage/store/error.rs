@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::storage::descriptors;
 
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum StoreError {
     /// The store is already open, in this process or in another one.
     #[error("the store in {} is in use", dir.display())]

@@ -154,7 +154,7 @@ impl Trailer {
 ///
 /// # Errors
 /// [`StoreError::BadExport`], [`StoreError::Version`], [`StoreError::Io`].
-pub fn verify_export(file: &Path) -> Result<(), StoreError> {
+pub(crate) fn verify_export(file: &Path) -> Result<(), StoreError> {
     exported_rows(file)?.try_for_each(|row| row.map(drop))
 }
 
@@ -163,7 +163,7 @@ pub fn verify_export(file: &Path) -> Result<(), StoreError> {
 ///
 /// # Errors
 /// As [`verify_export`].
-pub fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, StoreError>>, StoreError> {
+pub(crate) fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, StoreError>>, StoreError> {
     Ok(Reader::open(file)?.rows())
 }
 

@@ -72,11 +72,12 @@ use crate::platform::Pacer;
 use crate::state::rows::PackedKey;
 
 pub use self::error::StoreError;
-pub use self::export::{Export, exported_rows, verify_export};
+pub use self::export::Export;
+pub(crate) use self::export::{exported_rows, verify_export};
 pub(crate) use self::frozen::{FrozenRows, VirtualExport};
 pub(crate) use self::import::{Import, ResumableImport, Staging, disk_bytes_for_import};
 pub(crate) use self::import_journal::ImportJournal;
-pub use self::iter::Rows;
+pub(crate) use self::iter::Rows;
 pub use self::layout::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use self::opening::SalvagedStore;
 pub(crate) use self::reclaim::DeadBytes;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use fastrand::Rng;
-use repl::storage::{Log, LogOptions};
+use repl::testing::{Log, LogOptions};
 use tempfile::TempDir;
 
 use super::history::{Model, Step};

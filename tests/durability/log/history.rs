@@ -4,7 +4,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use proptest::prelude::*;
 use repl::domain::LogIndex;
-use repl::storage::{Log, LogOptions, LogState};
+use repl::testing::{Log, LogOptions, LogState};
 
 use crate::directory_in_memory;
 

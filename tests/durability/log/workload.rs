@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use repl::storage::{Log, LogOptions};
+use repl::testing::{Log, LogOptions};
 
 use super::history::{Model, Step};
 use crate::workload::{Fsync, Workload};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use fastrand::Rng;
-use repl::storage::{Store, StoreError};
+use repl::testing::{Store, StoreError};
 
 use super::files::{self, DB, read_when_stable};
 use super::generations::{self, varied_changes};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use repl::storage::{Change, Export, Store, StoreError};
+use repl::testing::{Change, Export, Store, StoreError};
 use tempfile::TempDir;
 
 use super::files::{self, rows};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use repl::storage::{Change, Store};
+use repl::testing::{Change, Store};
 
 /// The path of sled's file in a new store.
 pub(crate) const DB: &str = "state-1/db";

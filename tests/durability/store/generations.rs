@@ -4,7 +4,7 @@
 //! Each generation rewrites the row with its number and some of a fixed set of rows of all sizes, adds new rows, and deletes
 //! the oldest ones, so that sled keeps reusing parts of its file, and segments come and go.
 
-use repl::storage::{Change, Store};
+use repl::testing::{Change, Store};
 
 use super::files::{self, Rows};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use fastrand::Rng;
-use repl::storage::{Change, Store};
+use repl::testing::{Change, Store};
 
 use super::files::{self, Rows};
 use crate::ext4::Ext4;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
 
 use proptest::prelude::*;
-use repl::storage::{Change, KEY_BYTES_MAX, Row, Store, StoreError, VALUE_BYTES_MAX};
+use repl::testing::{Change, KEY_BYTES_MAX, Row, Store, StoreError, VALUE_BYTES_MAX};
 
 use super::files::{self, Rows, rows};
 use crate::directory_in_memory;

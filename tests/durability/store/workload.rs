@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::path::Path;
 use std::time::Duration;
 
-use repl::storage::{Change, Store};
+use repl::testing::{Change, Store};
 
 use super::files;
 use super::generations::{self, Model};

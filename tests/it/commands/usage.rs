@@ -5,8 +5,6 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
-use repl::domain::NodeId;
-use repl::server::StartupReport;
 use serde_json::json;
 
 use crate::support::cluster::Client;
@@ -199,31 +197,6 @@ fn a_node_prints_its_address_and_shuts_down_cleanly_on_a_signal() {
         assert!(url.starts_with("http://127.0.0.1:") && !url.ends_with(":0"), "{url}");
         assert!(banner.contains(url) && banner.contains(&data), "{banner}");
     }
-}
-
-#[test]
-fn the_banner_suggests_what_to_try_next() {
-    let advertised = StartupReport {
-        version: "1.2.3".to_owned(),
-        pid: 4,
-        cluster: "0192f0c1-7a5e-7cc0-9d8a-0b6a3c2d1e0f".to_owned(),
-        node: NodeId::new(1),
-        listen: "0.0.0.0:7375".parse().expect("an address"),
-        url: "https://events.example".to_owned(),
-        peer_listen: "10.0.0.5:7376".parse().expect("an address"),
-        peer: "10.0.0.5:7376".to_owned(),
-        data_dir: "/var/lib/repl".into(),
-        serves_tls: false,
-        asks_for_tokens: false,
-    };
-    golden::check("banner.txt", &repl::cli::banner(&advertised));
-    let with_tokens = StartupReport { asks_for_tokens: true, ..advertised.clone() };
-    golden::check("banner-tokens.txt", &repl::cli::banner(&with_tokens));
-    let encrypted = StartupReport { serves_tls: true, ..advertised.clone() };
-    golden::check("banner-tls.txt", &repl::cli::banner(&encrypted));
-    // The URL is on loopback although the node listens on all interfaces, so other machines can't use it.
-    let everywhere = StartupReport { url: "http://127.0.0.1:7375".to_owned(), ..advertised };
-    golden::check("banner-everywhere.txt", &repl::cli::banner(&everywhere));
 }
 
 #[tokio::test]

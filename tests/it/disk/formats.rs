@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use repl::domain::NodeId;
-use repl::node::ClusterNode;
-use repl::rpc::{Channel, Connection, Endpoint, LastContact, Peer, Target};
+use repl::testing::{Channel, ClusterNode, Connection, Endpoint, LastContact, Peer, Target};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use repl::config::{Fallback, SETTINGS, duration};
+use repl::config::{Fallback, SETTINGS};
+use repl::testing::duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -7,8 +7,8 @@ mod output;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use repl::cli::EXIT_CODES;
 use repl::config::{CONFIG, Fallback, Kind, SETTINGS, Setting};
+use repl::testing::EXIT_CODES;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 

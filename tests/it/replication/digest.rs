@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use repl::domain::LogIndex;
-use repl::storage::{Log, LogOptions};
+use repl::testing::{Log, LogOptions};
 use reqwest::Method;
 use serde_json::json;
 

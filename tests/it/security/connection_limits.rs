@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use repl::domain::NodeId;
-use repl::rpc::{Channel, Endpoint, Peer, Target};
+use repl::testing::{Channel, Endpoint, Peer, Target};
 use serde_json::json;
 
 use crate::support::cluster::{Client, Cluster, DEADLINE, IdleConnections, SlowHeaders, StalledSubscriber, wait_until};

@@ -6,8 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
 use repl::domain::NodeId;
-use repl::rpc::{CallError, Channel, Endpoint, Peer, Refusal, Target};
-use repl::testing::{Input, MutualTls};
+use repl::testing::{CallError, Channel, Endpoint, Input, MutualTls, Peer, Refusal, Target};
 use rustix::process::Signal;
 
 use crate::support::ca::{Files, TestCa};

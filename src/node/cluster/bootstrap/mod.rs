@@ -54,7 +54,7 @@ const REPEATED_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's side of the bootstrap protocol. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Bootstrap {
+pub(crate) struct Bootstrap {
     inner: Arc<Inner>,
 }
 
@@ -107,7 +107,7 @@ impl Bootstrap {
     }
 
     /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
-    pub async fn wait_until_enabled(&self) {
+    pub(crate) async fn wait_until_enabled(&self) {
         // The wait can't fail, because `self` owns the channel's sender.
         let _ = self.inner.started_without_cluster.subscribe().wait_for(|enabled| *enabled).await;
     }
