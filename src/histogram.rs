@@ -54,7 +54,6 @@ impl DurationHistogram {
     }
 
     /// The sum of the recorded durations.
-    #[must_use]
     pub(crate) fn total(&self) -> Duration {
         Duration::from_micros(self.0.total_micros.load(Ordering::Relaxed))
     }

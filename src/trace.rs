@@ -32,13 +32,11 @@ struct Current {
 }
 
 /// The trace context of the current task, if it is handling a request.
-#[must_use]
 pub(crate) fn current() -> Option<TraceContext> {
     CURRENT.try_with(|current| current.context).ok()
 }
 
 /// Begins a span of the current task, if it is handling a request.
-#[must_use]
 pub(crate) fn span(kind: Kind, name: &'static str) -> Option<Span> {
     CURRENT.try_with(|current| current.tracer.span(current.context, kind, || name.into())).ok()
 }
@@ -57,13 +55,11 @@ struct Recorder {
 impl Tracer {
     /// Sends spans to a queue, and counts those that are dropped because it is full. `ratio` is the share of requests to
     /// record if their callers don't decide it.
-    #[must_use]
     pub(crate) fn new(ratio: f64, queue: mpsc::Sender<Record>, dropped: Counter) -> Self {
         Self(Some(Arc::new(Recorder { ratio, queue, dropped })))
     }
 
     /// Begins the span of a request, in its caller's trace or a new one.
-    #[must_use]
     pub(crate) fn request(&self, caller: Option<TraceContext>, name: impl FnOnce() -> String) -> Span {
         let name = || name().into();
         match caller {
@@ -134,7 +130,6 @@ struct Recording {
 
 impl Span {
     /// The trace context to send to other nodes, or `None` if the trace is not sampled.
-    #[must_use]
     pub(crate) fn context_to_propagate(&self) -> Option<TraceContext> {
         if self.context.sampled { Some(self.context) } else { None }
     }

@@ -134,14 +134,12 @@ impl KeySet {
     }
 
     /// Removes HMAC secrets from fetched keys: once published, they are no longer secret.
-    #[must_use]
     pub(crate) fn public(mut self) -> Self {
         self.0.retain(|key| key.algorithm != Algorithm::HS256);
         self
     }
 
     /// Whether there are no keys.
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -36,25 +36,21 @@ pub(crate) enum Refused {
 
 impl Rights {
     /// Whether an action is allowed on a topic, which may not exist.
-    #[must_use]
     pub(crate) fn allow(&self, action: Action, topic: &TopicName) -> bool {
         self.patterns(action).iter().any(|pattern| pattern.matches(topic))
     }
 
     /// Whether any action is allowed on a topic. If not, the client must not learn whether it exists.
-    #[must_use]
     pub(crate) fn may_see(&self, topic: &TopicName) -> bool {
         [Action::Publish, Action::Subscribe, Action::Manage].iter().any(|action| self.allow(*action, topic))
     }
 
     /// Whether the presence of a user may be seen.
-    #[must_use]
     pub(crate) fn may_see_user(&self, user: &UserId) -> bool {
         self.presence.iter().any(|pattern| pattern.matches_user(user))
     }
 
     /// Whether nothing is allowed.
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         let Self { publish, subscribe, manage, presence, admin } = self;
         publish.is_empty() && subscribe.is_empty() && manage.is_empty() && presence.is_empty() && !admin

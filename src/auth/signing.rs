@@ -117,9 +117,6 @@ impl SigningKey {
     }
 
     /// Parses a secret for HS256. Ignores surrounding whitespace.
-    ///
-    /// # Errors
-    /// See [`super::KeySet::secret`].
     pub(crate) fn from_secret(text: &[u8]) -> Result<Self, SigningError> {
         Ok(Self { algorithm: Algorithm::HS256, key: EncodingKey::from_secret(secret_bytes(text)?) })
     }

@@ -163,7 +163,6 @@ impl TokenVerifier {
 
     /// Takes the unknown key ids seen so far. Call this before fetching keys, and pass the result to
     /// [`Self::end_fetch`].
-    #[must_use]
     pub(crate) fn begin_fetch(&self) -> UnknownKeyIds {
         self.jwks_refresh.get().map(JwksRefresh::begin_fetch).unwrap_or_default()
     }
@@ -220,14 +219,12 @@ impl TokenVerifier {
     }
 
     /// The maximum time until a token's `exp`.
-    #[must_use]
     pub(crate) fn life_max(&self) -> Duration {
         self.rules.life_max
     }
 
     /// How many tokens were accepted that name an audience, although the rules require none. They may be meant for another
     /// application of the same issuer.
-    #[must_use]
     pub(crate) fn unchecked_audiences(&self) -> u64 {
         self.unchecked_audiences.load(Ordering::Relaxed)
     }

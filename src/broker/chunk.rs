@@ -24,13 +24,11 @@ impl Chunk {
         Self { bytes, start: size_end + 1, topic: None }
     }
 
-    #[must_use]
     pub(crate) fn sse_bytes(&self) -> Bytes {
         self.bytes.slice(self.start..self.bytes.len() - CHUNK_TERMINATOR.len())
     }
 
     /// The SSE blocks with the framing of an HTTP/1.1 chunk.
-    #[must_use]
     pub(crate) fn http_chunk(&self) -> &[u8] {
         &self.bytes
     }
@@ -102,7 +100,6 @@ const SIZE_PLACEHOLDER: &[u8] = b"00000000\r\n";
 
 impl ChunkBuffer {
     /// Creates an empty buffer with capacity for `len` bytes of SSE blocks.
-    #[must_use]
     pub(crate) fn with_capacity(len: usize) -> Self {
         let mut bytes = Vec::with_capacity(SIZE_PLACEHOLDER.len() + len + CHUNK_TERMINATOR.len());
         bytes.extend_from_slice(SIZE_PLACEHOLDER);
@@ -114,18 +111,15 @@ impl ChunkBuffer {
     }
 
     /// The size of the blocks in bytes.
-    #[must_use]
     pub(crate) fn len(&self) -> usize {
         self.bytes.len() - SIZE_PLACEHOLDER.len()
     }
 
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Completes the chunk. It must not be empty, since an empty chunk ends the body.
-    #[must_use]
     pub(crate) fn freeze(mut self) -> Chunk {
         // The size goes directly before the blocks, without leading zeros, which some clients may not accept.
         let size = format!("{:x}\r\n", self.len());

@@ -156,13 +156,11 @@ pub(crate) enum AuthReason {
 
 impl<'a> Control<'a> {
     /// Builds the `repl.presence` event that lists all members of a topic.
-    #[must_use]
     pub(crate) fn roster(topic: &'a TopicName, roster: &'a Roster) -> Self {
         Self::Roster { topic, version: roster.version, members: roster.members.iter().map(Into::into).collect() }
     }
 
     /// Builds the `repl.presence` event that says which members have joined a topic, left it, or changed their data.
-    #[must_use]
     pub(crate) fn presence(topic: &'a TopicName, version: u64, change: &'a RosterChange) -> Self {
         let bodies = |members: &'a [PresentUser]| members.iter().map(Into::into).collect();
         let RosterChange { joined, updated, left } = change;
@@ -170,7 +168,6 @@ impl<'a> Control<'a> {
     }
 
     /// Builds the `repl.presence` event that says whether a user is online, and since when.
-    #[must_use]
     pub(crate) fn status(user: &'a UserId, version: u64, since: Option<Timestamp>) -> Self {
         Self::Status { user, version, online: since.is_some(), since: since.map(|since| since.to_string()) }
     }

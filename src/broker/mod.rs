@@ -160,7 +160,6 @@ impl BrokerShared {
 
 impl Broker {
     /// A broker at position zero, with its producer handle and its background task, which the caller runs.
-    #[must_use]
     pub(crate) fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Producer, FlushTimer) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let shared = Arc::new(BrokerShared {
@@ -191,27 +190,23 @@ impl Broker {
     }
 
     /// The position up to which all events are available to subscriptions.
-    #[must_use]
     pub(crate) fn position(&self) -> Position {
         self.inner.shared.position()
     }
 
     /// Whether a delivery that ends at `position` may include a message that ends its topic.
-    #[must_use]
     pub(crate) fn may_include_final_message(&self, position: Position) -> bool {
         position.get() <= self.inner.shared.last_final_message_position.load(Ordering::Acquire)
     }
 
     /// The number of subscriptions to a topic, by name or by pattern. Once patterns with 512 different wildcard layouts
     /// are in use, subscriptions to long patterns with further layouts are not counted.
-    #[must_use]
     pub(crate) fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)
     }
 
     /// The publish-to-delivery latency of the oldest message in each delivered batch. It has millisecond resolution,
     /// and compares the leader's clock with this node's clock.
-    #[must_use]
     pub(crate) fn delivery_latency(&self) -> DurationHistogram {
         self.inner.shared.counters.delivery_latency.clone()
     }
@@ -220,7 +215,6 @@ impl Broker {
         self.inner.shared.counters.delivery_counts()
     }
 
-    #[must_use]
     pub(crate) fn stats(&self) -> BrokerStats {
         self.inner.shared.counters.snapshot(self.inner.registry.log_count())
     }

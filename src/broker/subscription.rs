@@ -99,7 +99,6 @@ impl Subscription {
     }
 
     /// The subscription delivers the events after this position. Earlier events must be read from history.
-    #[must_use]
     pub(crate) fn start_position(&self) -> Position {
         self.start_position
     }

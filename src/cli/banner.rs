@@ -26,7 +26,6 @@ pub(super) fn print(started: &StartupReport) {
 }
 
 /// Shows the addresses of a node, and what to try next.
-#[must_use]
 fn banner(started: &StartupReport) -> String {
     let StartupReport {
         version, cluster, node, url, peer, data_dir, serves_tls, asks_for_tokens: requires_auth, ..

@@ -103,13 +103,11 @@ impl ClientError {
     }
 
     /// The invalid line of the body, counted from 1.
-    #[must_use]
     pub(crate) fn line(&self) -> Option<usize> {
         if let Self::Problem { line, .. } = self { *line } else { None }
     }
 
     /// The problem with TLS, if that is the cause.
-    #[must_use]
     pub(crate) fn tls_fault(&self) -> Option<TlsFault> {
         if let Self::Unanswered { source, .. } = self { TlsFault::of(source) } else { None }
     }

@@ -128,7 +128,6 @@ impl Client {
     }
 
     /// Sets a function that is called once for each request that is retried for longer than a second.
-    #[must_use]
     pub(crate) fn with_retry_callback(self, on_retry: fn(&ClientError)) -> Self {
         Self { on_retry, ..self }
     }
@@ -233,7 +232,6 @@ impl Client {
     ///
     /// # Panics
     /// There are no servers.
-    #[must_use]
     pub(crate) fn server(&self) -> Server {
         self.servers.lock().first().expect("at least one").clone()
     }

@@ -34,7 +34,6 @@ pub(crate) struct StatusStream<'a> {
 
 impl Client {
     /// Subscribes to the samples. Does not connect yet.
-    #[must_use]
     pub(crate) fn feed(&self) -> StatusStream<'_> {
         StatusStream { stream: None, samples: VecDeque::new(), failover: Failover::new(self) }
     }

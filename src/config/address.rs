@@ -21,20 +21,17 @@ pub(crate) struct PeerAddress {
 
 impl PeerAddress {
     /// The host: a name, or an IP address without brackets.
-    #[must_use]
     pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
     /// Formats the address as `host:port`. Uses `port` if the address has no port of its own.
-    #[must_use]
     pub(crate) fn with_port(&self, port: u16) -> String {
         let port = self.port.unwrap_or(port);
         if self.host.contains(':') { format!("[{}]:{port}", self.host) } else { format!("{}:{port}", self.host) }
     }
 
     /// Whether the host is this machine.
-    #[must_use]
     pub(crate) fn is_local(&self) -> bool {
         self.host == "localhost" || self.host.parse().is_ok_and(is_loopback)
     }
@@ -77,7 +74,6 @@ pub(crate) enum JoinTarget {
 
 impl JoinTarget {
     /// Whether the target is an address of this machine.
-    #[must_use]
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Peer(peer) if peer.is_local())
     }
@@ -123,7 +119,6 @@ pub(crate) enum Advertised {
 
 impl Advertised {
     /// Returns the advertised URL. A bare host is completed with `scheme`, and with `port` if it has no port.
-    #[must_use]
     pub(crate) fn url(&self, scheme: &str, port: u16) -> String {
         match self {
             Self::Url(url) => url.clone(),
@@ -150,7 +145,6 @@ pub(crate) struct CollectorUrl(String);
 
 impl CollectorUrl {
     /// The URL that takes traces by OTLP.
-    #[must_use]
     pub(crate) fn traces(&self) -> String {
         format!("{}/v1/traces", self.0)
     }
@@ -171,7 +165,6 @@ impl ParseValue for CollectorUrl {
 pub(crate) struct JwksUrl(pub(crate) SecretUrl<String>);
 
 impl JwksUrl {
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         self.0.expose()
     }
@@ -197,7 +190,6 @@ fn is_confidential(url: &Url) -> bool {
 pub(crate) struct AuthUrl(pub(crate) SecretUrl);
 
 impl AuthUrl {
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         self.0.expose().as_str()
     }
@@ -235,7 +227,6 @@ impl ParseValue for WebhookUrl {
 pub(crate) struct HeaderName(String);
 
 impl HeaderName {
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -265,7 +256,6 @@ struct HttpUrl(String);
 
 impl AudienceUrl {
     /// Returns the first URL.
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         self.all().next().unwrap_or_default()
     }
@@ -316,7 +306,6 @@ pub(crate) struct CorsOrigin(String);
 
 impl CorsOrigin {
     /// Returns the origin in lower case.
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }

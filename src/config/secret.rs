@@ -84,7 +84,6 @@ impl ClusterSecret {
         Ok(secret)
     }
 
-    #[must_use]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }

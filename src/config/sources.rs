@@ -23,7 +23,6 @@ pub(crate) enum Origin {
 
 impl Origin {
     /// Names the setting as it is spelt in this source, for error messages.
-    #[must_use]
     pub(crate) fn name(&self, setting: &Setting) -> String {
         match self {
             Self::Flag => setting.flag(),
@@ -64,13 +63,11 @@ pub(super) enum Ignored {
 }
 
 impl Sources {
-    #[must_use]
     pub(crate) fn origin(&self, setting: &Setting) -> Origin {
         self.texts.get(setting.field).map_or(Origin::Default, |(origin, _)| origin.clone())
     }
 
     /// The value of a setting as it was written, or its default.
-    #[must_use]
     pub(crate) fn texts(&self, setting: &Setting) -> Vec<String> {
         match (self.texts.get(setting.field), setting.fallback) {
             (Some((_, raw_values)), _) => raw_values.clone(),
@@ -80,7 +77,6 @@ impl Sources {
     }
 
     /// Like [`Self::texts`], with lists split into their items.
-    #[must_use]
     pub(crate) fn values(&self, setting: &Setting) -> Vec<String> {
         let raw_values = self.texts(setting);
         match setting.kind {
@@ -188,7 +184,6 @@ impl Sources {
     }
 
     /// The error for a value that another module rejects, such as an invalid log filter.
-    #[must_use]
     pub(crate) fn invalid_value(&self, setting: &Setting, text: &str, mut reason: String) -> ConfigError {
         let is_split = self.texts(setting).iter().any(|whole| whole.contains('@') && whole.contains(text));
         let shown = redaction::invalid(setting, text, is_split);

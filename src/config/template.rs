@@ -17,7 +17,6 @@ const HEAD: &str = "\
 const WIDTH: usize = 110;
 
 /// A configuration file that explains every setting, and changes none.
-#[must_use]
 pub(crate) fn template() -> String {
     let mut text = HEAD.to_owned();
     let mut group = "";

@@ -101,12 +101,10 @@ impl ParseValue for Duration {
 pub(crate) struct Size(u64);
 
 impl Size {
-    #[must_use]
     pub(crate) const fn new(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    #[must_use]
     pub(crate) const fn bytes(self) -> u64 {
         self.0
     }

@@ -70,9 +70,6 @@ const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consensus {
     /// Executes a command, if this node is the leader. Draining and rebalancing are up to the node that they name.
-    ///
-    /// # Errors
-    /// See [`AdminCommandRefused`].
     pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
         if !self.is_leader() {
             return Err(AdminCommandRefused::NotLeader);

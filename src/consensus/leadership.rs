@@ -56,7 +56,6 @@ impl From<&Metrics> for Leadership {
 
 impl Consensus {
     /// The leader, as far as this node knows.
-    #[must_use]
     pub(crate) fn leader(&self) -> Option<(NodeId, ClusterNode)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -66,19 +65,16 @@ impl Consensus {
     }
 
     /// Whether this node is the leader, as far as it knows.
-    #[must_use]
     pub(crate) fn is_leader(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().current_leader == Some(self.inner.node)
     }
 
-    #[must_use]
     pub(crate) fn leadership(&self) -> Leadership {
         Leadership::from(&*self.inner.raft.metrics().borrow_watched())
     }
 
     /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an
     /// append, or, if this node is the leader, a majority has responded.
-    #[must_use]
     pub(crate) fn has_leader_contact(&self) -> bool {
         self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
     }

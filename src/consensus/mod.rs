@@ -353,53 +353,44 @@ impl Consensus {
     }
 
     /// The state that this node has applied.
-    #[must_use]
     pub(crate) fn replica(&self) -> &Replica {
         &self.inner.replica
     }
 
     /// The clock that timestamps log entries while this node is the leader.
-    #[must_use]
     pub(crate) fn clock(&self) -> &LogClock {
         &self.inner.clock
     }
 
     /// Commit latency: the time from a command's arrival at the leader until it was applied.
-    #[must_use]
     pub(crate) fn commits(&self) -> DurationHistogram {
         self.inner.proposer.commit_latency().clone()
     }
 
-    #[must_use]
     pub(crate) fn log_metrics(&self) -> LogMetrics {
         self.inner.log.metrics()
     }
 
-    #[must_use]
     pub(crate) fn cluster(&self) -> Uuid {
         self.inner.cluster
     }
 
-    #[must_use]
     pub(crate) fn node(&self) -> NodeId {
         self.inner.node
     }
 
     /// This node's addresses, as the other nodes know them.
-    #[must_use]
     pub(crate) fn member(&self) -> &ClusterNode {
         &self.inner.member
     }
 
     /// The connections to the other nodes.
-    #[must_use]
     pub(crate) fn peers(&self) -> &Peers {
         &self.inner.peers
     }
 
     /// Every member with its role. No member is reported as leader unless this node is
     /// [in contact with it](Self::has_leader_contact).
-    #[must_use]
     pub(crate) fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         self.leadership_and_members().1.into_iter().map(|(id, addresses, _, role)| (id, addresses, role)).collect()
     }
@@ -441,7 +432,6 @@ impl Consensus {
     }
 
     /// Watches this node's applied index and message position.
-    #[must_use]
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.replica.progress()
     }
@@ -493,7 +483,6 @@ impl Consensus {
     }
 
     /// Why consensus has stopped by itself, if it has.
-    #[must_use]
     pub(crate) fn fault(&self) -> Option<Fault> {
         let Inner { log, replica, raft, .. } = &*self.inner;
         let log = log.failed().borrow().clone().map(Fault::Log);

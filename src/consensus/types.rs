@@ -122,7 +122,6 @@ impl ClusterNode {
         Self { peer, client, is_permanent_learner }
     }
 
-    #[must_use]
     pub(crate) fn has_same_addresses(&self, other: &Self) -> bool {
         (&self.peer, &self.client) == (&other.peer, &other.client)
     }

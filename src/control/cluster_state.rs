@@ -95,7 +95,6 @@ pub(crate) enum NodeState {
 
 impl NodeState {
     /// Whether the last status of a node in this state still holds.
-    #[must_use]
     pub(crate) fn is_reachable(self) -> bool {
         match self {
             Self::Up | Self::Draining => true,

@@ -15,23 +15,19 @@ impl ClockOffset {
     /// The largest offset that is not reported as clock skew. NTP keeps clocks much closer than this.
     pub(crate) const TOLERANCE: Duration = Duration::from_secs(10);
 
-    #[must_use]
     pub(crate) fn between(clock: Timestamp, cluster_time: Timestamp) -> Self {
         Self(clock.as_millis().cast_signed() - cluster_time.as_millis().cast_signed())
     }
 
-    #[must_use]
     pub(crate) fn from_millis(millis: i64) -> Self {
         Self(millis)
     }
 
-    #[must_use]
     pub(crate) fn as_millis(self) -> i64 {
         self.0
     }
 
     /// Whether an operator should check the clocks.
-    #[must_use]
     pub(crate) fn is_large(self) -> bool {
         Duration::from_millis(self.0.unsigned_abs()) > Self::TOLERANCE
     }

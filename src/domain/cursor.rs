@@ -20,7 +20,6 @@ impl Epoch {
     const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
     /// Takes the first 40 bits of `seed`, which should be random.
-    #[must_use]
     pub(crate) fn from_seed(seed: [u8; 16]) -> Self {
         let mut bits = seed.iter().take(5).fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
         Self(std::array::from_fn(|_| {
@@ -42,7 +41,6 @@ impl Epoch {
     }
 
     /// The epoch as text: `[0-9a-z]`.
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("the alphabet is ASCII")
     }

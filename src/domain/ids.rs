@@ -10,17 +10,14 @@ macro_rules! number {
         $vis struct $name(u64);
 
         impl $name {
-            #[must_use]
             $vis const fn new(value: u64) -> Self {
                 Self(value)
             }
 
-            #[must_use]
             $vis const fn get(self) -> u64 {
                 self.0
             }
 
-            #[must_use]
             pub(crate) const fn next(self) -> Self {
                 Self(self.0 + 1)
             }

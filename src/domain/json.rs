@@ -83,7 +83,6 @@ impl JsonText {
         Ok(Self(compact.into()))
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -97,7 +96,6 @@ impl fmt::Debug for JsonText {
 }
 
 /// The text of a parser's error. Leaves out "line 1", which would be misleading for a line of a larger document.
-#[must_use]
 pub(crate) fn json_error(error: &serde_json::Error) -> String {
     let line = error.line();
     let column = error.column();

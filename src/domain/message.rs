@@ -55,7 +55,6 @@ impl EventType {
         Ok(Self(text.into()))
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -163,7 +162,6 @@ impl Headers {
         Ok(Self(JsonText::from_raw(value)?))
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
     }
@@ -200,7 +198,6 @@ impl IdempotencyKey {
         Ok(Self(text.into()))
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -270,7 +267,6 @@ pub(crate) struct NewMessage {
 
 impl NewMessage {
     /// Creates a message. If it has an idempotency key, also computes the fingerprint of its content.
-    #[must_use]
     pub(crate) fn new(value: JsonText, headers: Headers, kind: Option<EventType>, key: Option<IdempotencyKey>) -> Self {
         let key = key.map(|key| {
             let fingerprint = Fingerprint::of(&value, &headers, kind.as_ref(), false);
@@ -280,7 +276,6 @@ impl NewMessage {
     }
 
     /// Marks this as the final message, which closes its topic.
-    #[must_use]
     pub(crate) fn closing_topic(mut self) -> Self {
         self.end = true;
         if let Some((_, fingerprint)) = &mut self.key {
@@ -290,14 +285,12 @@ impl NewMessage {
     }
 
     /// See [`Message::size_bytes`].
-    #[must_use]
     pub(crate) fn size_bytes(&self) -> usize {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }
 }
 
 impl Fingerprint {
-    #[must_use]
     pub(crate) const fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -398,7 +391,6 @@ pub(crate) struct Message {
 
 impl Message {
     /// The bytes of value, headers and type, which count towards the topic's retention.
-    #[must_use]
     pub(crate) fn size_bytes(&self) -> usize {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }

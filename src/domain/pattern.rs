@@ -47,7 +47,6 @@ impl Pattern {
         Ok(Self(text.into()))
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -82,13 +81,11 @@ impl Pattern {
         if self.0.ends_with("**") { None } else { Some(self.0.split(':').count()) }
     }
 
-    #[must_use]
     pub(crate) fn matches(&self, name: &TopicName) -> bool {
         !name.is_internal() && self.matches_text(name.as_str())
     }
 
     /// Whether the pattern matches this user id. For patterns of users instead of topics.
-    #[must_use]
     pub(crate) fn matches_user(&self, user: &UserId) -> bool {
         self.matches_text(user.as_str())
     }
@@ -106,7 +103,6 @@ impl Pattern {
     }
 
     /// A pattern for the names that both patterns match. `None` if there can't be any. Takes linear time.
-    #[must_use]
     pub(crate) fn intersection(&self, other: &Self) -> Option<Self> {
         let mut left = self.0.split(':').peekable();
         let mut right = other.0.split(':').peekable();
@@ -149,7 +145,6 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// Selects a single topic.
-    #[must_use]
     pub(crate) fn topic(name: TopicName) -> Self {
         Self { topics: BTreeSet::from([name]), patterns: BTreeSet::new() }
     }
@@ -158,12 +153,10 @@ impl Selection {
         Self { patterns: BTreeSet::from([pattern]), ..Self::default() }
     }
 
-    #[must_use]
     pub(crate) fn contains(&self, name: &TopicName) -> bool {
         self.topics.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.topics.is_empty() && self.patterns.is_empty()
     }

@@ -21,38 +21,32 @@ impl Timestamp {
     pub(crate) const MAX: Self = Self(253_402_207_200_000);
 
     /// The wall clock of this machine. Not for the replicated state, which takes the time from log entries.
-    #[must_use]
     pub(crate) fn now() -> Self {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self::from_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Converts milliseconds since the Unix epoch, saturating at [`Self::MAX`].
-    #[must_use]
     pub(crate) fn from_millis(millis: u64) -> Self {
         Self(millis.min(Self::MAX.0))
     }
 
     /// Milliseconds since the Unix epoch.
-    #[must_use]
     pub(crate) const fn as_millis(self) -> u64 {
         self.0
     }
 
     /// The moment `duration` before this one, or the Unix epoch.
-    #[must_use]
     pub(crate) fn minus(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// The moment `duration` after this one, at most [`Self::MAX`].
-    #[must_use]
     pub(crate) fn plus(self, duration: Duration) -> Self {
         Self::from_millis(self.0.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
     }
 
     /// The time from `earlier` to this moment, or zero.
-    #[must_use]
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

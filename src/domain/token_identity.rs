@@ -13,7 +13,6 @@ pub(crate) struct TicketId([u8; 32]);
 
 impl TicketId {
     /// The id of a ticket, given the text that a client sends.
-    #[must_use]
     pub(crate) fn of(ticket: &str) -> Self {
         Self(Sha256::digest(ticket).into())
     }

@@ -117,20 +117,17 @@ impl TopicName {
         self.0.starts_with('$')
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The inbox of a user. `None` if the user id can't be a level of a name.
-    #[must_use]
     pub(crate) fn inbox(user: &UserId) -> Option<Self> {
         let name = Self::parse(&format!("{INBOX}:{user}")).ok()?;
         name.is_inbox().then_some(name)
     }
 
     /// Whether this is the inbox of some user.
-    #[must_use]
     pub(crate) fn is_inbox(&self) -> bool {
         let mut levels = self.levels();
         let is_inbox = levels.next() == Some(INBOX) && levels.next().is_some_and(|user| !user.is_empty());

@@ -147,7 +147,6 @@ pub(crate) struct Retention {
 impl Retention {
     /// Whether these limits allow publishing a message of this size. A topic that is configured to retain no messages
     /// accepts any size.
-    #[must_use]
     pub(crate) fn can_hold(self, size_bytes: usize) -> bool {
         self.keeps_nothing() || size_bytes as u64 <= self.max_bytes
     }
@@ -190,7 +189,6 @@ pub(crate) struct RetentionChange {
 
 impl RetentionChange {
     /// The limits after the change.
-    #[must_use]
     pub(crate) fn applied_to(self, retention: Retention) -> Retention {
         Retention {
             max_messages: self.max_messages.unwrap_or(retention.max_messages),

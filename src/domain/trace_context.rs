@@ -28,7 +28,6 @@ impl TraceContext {
     const SAMPLED: u64 = 1;
 
     /// Parses a `traceparent` of this or a later version of the standard. `None` if it is invalid and must be ignored.
-    #[must_use]
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.splitn(5, '-');
         let mut field = |digits| hex(fields.next()?, digits);
@@ -57,14 +56,12 @@ fn hex(text: &str, digits: usize) -> Option<u128> {
 }
 
 impl TraceId {
-    #[must_use]
     pub(crate) const fn new(number: NonZeroU128) -> Self {
         Self(number)
     }
 }
 
 impl SpanId {
-    #[must_use]
     pub(crate) const fn new(number: NonZeroU64) -> Self {
         Self(number)
     }

@@ -29,7 +29,6 @@ impl UserId {
         if is_user { Ok(Self(text.into())) } else { Err(UserIdError) }
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -86,12 +85,10 @@ impl MemberData {
     }
 
     /// The data, for use in another JSON document.
-    #[must_use]
     pub(crate) fn as_raw(&self) -> &RawValue {
         serde_json::from_str(self.0.as_str()).expect("it was checked to be JSON")
     }
 
-    #[must_use]
     pub(crate) fn as_str(&self) -> &str {
         self.0.as_str()
     }

@@ -44,7 +44,6 @@ pub(crate) struct Api {
 
 impl Api {
     /// Builds the API with all routes, the Mercure hub, the console and the manual.
-    #[must_use]
     pub(crate) fn new(app: App) -> Self {
         Self::with_routes(
             routes().into_iter().chain(hub::routes()).chain(console::routes()).chain(manual::routes()),

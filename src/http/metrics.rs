@@ -199,7 +199,6 @@ impl Metrics {
     }
 
     /// The number of open connections.
-    #[must_use]
     pub(crate) fn connections(&self) -> u64 {
         u64::try_from(self.connections.get()).unwrap_or(0)
     }

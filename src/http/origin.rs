@@ -66,7 +66,6 @@ impl Origin {
     }
 
     /// The origin of the URL at which clients reach this node, if it is one. Requests for its host are served, too.
-    #[must_use]
     pub(crate) fn own(url: &str) -> Option<Self> {
         let origin = Url::parse(url).ok()?.origin().ascii_serialization();
         Some(Self { is_own: true, ..Self::parse(&origin).ok()? })

@@ -32,7 +32,6 @@ pub(crate) struct StartupGate {
 
 impl StartupGate {
     /// Creates a gate that stays closed until [`Self::open`] is called.
-    #[must_use]
     pub(crate) fn new(options: &Options) -> Self {
         Self::for_node(options, false)
     }

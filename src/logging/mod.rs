@@ -81,7 +81,6 @@ pub(crate) fn flush() {
 }
 
 /// Counts the lines that could not be written.
-#[must_use]
 pub(crate) fn lines_lost() -> Counter {
     LOST.clone()
 }

@@ -215,13 +215,11 @@ pub(crate) struct NodeMetrics {
 
 impl Node {
     /// Identifies the history to which the cursors of this cluster belong.
-    #[must_use]
     pub(crate) fn epoch(&self) -> Epoch {
         self.inner.epoch
     }
 
     /// The cursor of the newest message that this node has applied.
-    #[must_use]
     pub(crate) fn cursor(&self) -> Cursor {
         Cursor { epoch: self.epoch(), position: self.inner.consensus.progress().borrow().position }
     }
@@ -236,7 +234,6 @@ impl Node {
     }
 
     /// Whether a publish to this topic creates it, unless it is a per-user inbox topic.
-    #[must_use]
     pub(crate) fn creates_topic(&self, name: &TopicName) -> bool {
         let by_policy = self.inner.consensus.replica().read(|machine| machine.policy_for(name)?.auto_create);
         by_policy.unwrap_or(self.topic_defaults().auto_create)
@@ -277,18 +274,15 @@ impl Node {
         consensus.clock().leader_time(consensus.leadership().leader)
     }
 
-    #[must_use]
     pub(crate) fn tracer(&self) -> &Tracer {
         &self.inner.settings.tracer
     }
 
     /// How this node identifies itself to other nodes.
-    #[must_use]
     pub(crate) fn endpoint(&self) -> &Endpoint {
         self.inner.consensus.peers().local()
     }
 
-    #[must_use]
     pub(crate) fn counts(&self) -> NodeMetrics {
         let consensus = &self.inner.consensus;
         let clock_offset = consensus.clock().offset();

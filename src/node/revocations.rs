@@ -103,7 +103,6 @@ impl Node {
     }
 
     /// Whether the token or ticket with this identity has been revoked.
-    #[must_use]
     pub(crate) fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         let replica = self.inner.consensus.replica();
         // Fast path: usually there are no revocations, which avoids the state machine's lock.

@@ -96,13 +96,11 @@ impl PeerHello {
         Self { lane: channel, cluster, from, is_at_home: certificate_matches }
     }
 
-    #[must_use]
     pub(crate) fn channel(&self) -> Channel {
         self.lane
     }
 
     /// Whether the caller's certificate, if nodes have them, matches the address of the member that it claims to be.
-    #[must_use]
     pub(crate) fn certificate_matches(&self) -> bool {
         self.is_at_home
     }

@@ -124,13 +124,11 @@ impl Connection {
         Self { caller, requests }
     }
 
-    #[must_use]
     pub(crate) fn hello(&self) -> &PeerHello {
         &self.caller.hello
     }
 
     /// Whether the caller's certificate, if it has one, allows it to announce this peer address as its own.
-    #[must_use]
     pub(crate) fn may_advertise(&self, address: &str) -> bool {
         self.caller.certificate.as_ref().is_none_or(|certificate| certificate.is_for(host(address)))
     }

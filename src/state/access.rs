@@ -166,13 +166,11 @@ impl Machine {
     }
 
     /// A ticket and its expiry.
-    #[must_use]
     pub(crate) fn ticket(&self, id: TicketId) -> Option<(&Ticket, Timestamp)> {
         self.access.tickets.get(&id).map(|item| (&item.value, item.expires_at))
     }
 
     /// Whether a token or ticket that was accepted earlier has been revoked.
-    #[must_use]
     pub(crate) fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         self.access.is_revoked(identity)
     }
@@ -187,7 +185,6 @@ impl Machine {
     }
 
     /// Increases with each revocation that is applied. Zero means that nothing is revoked.
-    #[must_use]
     pub(crate) fn revocations(&self) -> u64 {
         self.access.revocations_applied
     }

@@ -60,7 +60,6 @@ impl Acceptor {
     }
 
     /// When the certificate expires.
-    #[must_use]
     pub(crate) fn expires(&self) -> Timestamp {
         self.0.current().expires
     }

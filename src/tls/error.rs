@@ -54,7 +54,6 @@ pub(crate) enum TlsFault {
 
 impl TlsFault {
     /// Searches an error's sources for one of these faults. Returns `None` if there is none.
-    #[must_use]
     pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         match error.downcast_ref() {
             Some(rustls::Error::InvalidMessage(_)) => return Some(Self::Plain),

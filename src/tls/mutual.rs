@@ -75,7 +75,6 @@ impl MutualTls {
     }
 
     /// When the certificate expires.
-    #[must_use]
     pub(crate) fn expires(&self) -> Timestamp {
         self.0.current().expires
     }
@@ -83,7 +82,6 @@ impl MutualTls {
 
 impl PeerCertificate {
     /// Whether the certificate is valid for a host: a name, or an IP address without brackets.
-    #[must_use]
     pub(crate) fn is_for(&self, host: &str) -> bool {
         let (Ok(certificate), Ok(name)) = (ParsedCertificate::try_from(&self.0), ServerName::try_from(host)) else {
             return false;
@@ -99,7 +97,6 @@ impl fmt::Debug for PeerCertificate {
 }
 
 /// Whether a connection failed with a TLS error rather than a socket error.
-#[must_use]
 pub(crate) fn is_tls_error(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|source| source.is::<rustls::Error>())
 }

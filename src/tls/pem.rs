@@ -71,7 +71,6 @@ impl Identity {
 }
 
 /// When a certificate in DER expires. `None` if it is malformed.
-#[must_use]
 pub(crate) fn expires(certificate: &[u8]) -> Option<Timestamp> {
     validity(&CertificateDer::from(certificate)).map(|[_, expires]| expires)
 }

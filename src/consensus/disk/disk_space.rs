@@ -126,7 +126,6 @@ impl Consensus {
     }
 
     /// Whether the log or a checkpoint can't be written for lack of disk space.
-    #[must_use]
     pub(crate) fn is_disk_full(&self) -> bool {
         self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
     }

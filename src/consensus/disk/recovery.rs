@@ -154,9 +154,6 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
 
 /// Reads the store and checks that the log follows it without a gap. Peers at `addresses` can replace a lost store.
 /// If that lacks disk space, it waits for some.
-///
-/// # Errors
-/// See [`RecoveryError`].
 pub(crate) async fn recover(
     log: Log,
     state_dir: &Path,

@@ -136,7 +136,6 @@ impl Replica {
     }
 
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
-    #[must_use]
     pub(crate) fn store(&self) -> Store {
         self.inner.store.read().clone()
     }
@@ -154,13 +153,11 @@ impl Replica {
     }
 
     /// Watches this node's applied index and message position.
-    #[must_use]
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.progress.subscribe()
     }
 
     /// Watches token revocations. Updated before later messages reach any subscriber.
-    #[must_use]
     pub(crate) fn revocations(&self) -> watch::Receiver<u64> {
         self.inner.revocation_version.subscribe()
     }

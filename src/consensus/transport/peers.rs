@@ -42,20 +42,17 @@ struct Addresses {
 }
 
 impl Peers {
-    #[must_use]
     pub(crate) fn new(local: Endpoint) -> Self {
         Self { local, connections: Arc::default(), addresses: Arc::default(), next_append_session: Arc::default() }
     }
 
     /// This node's identity and credentials.
-    #[must_use]
     pub(crate) fn local(&self) -> &Endpoint {
         &self.local
     }
 
     /// Returns the shared connection to `address`, where `node` is expected if it is given. If that node has announced
     /// a new address, the new address is used instead. The connection is opened on first use.
-    #[must_use]
     pub(crate) fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
         let announced = node.and_then(|node| self.addresses.lock().announced.get(&node).cloned());
         let address = announced.as_deref().unwrap_or(address);

@@ -50,14 +50,12 @@ pub(crate) struct RateLimiter {
 impl RateLimiter {
     /// Limits the messages that a client may publish per second, with a burst of ten seconds' worth. A larger batch
     /// overdraws the client's token bucket, which delays their later publishes.
-    #[must_use]
     pub(crate) fn for_publishes(per_second: u32) -> Self {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
     }
 
     /// Topics and stream tickets that a client may create per minute.
     /// Allows a burst of one minute's worth.
-    #[must_use]
     pub(crate) fn for_creations(per_minute: u32) -> Self {
         Self::new(f64::from(per_minute) / 60.0, f64::from(per_minute))
     }
@@ -110,7 +108,6 @@ pub(crate) struct StreamLimit(Arc<ConcurrencyLimit<RateLimitKey>>);
 
 impl StreamLimit {
     /// Allows at most `max` streams per client.
-    #[must_use]
     pub(crate) fn new(max: usize) -> Self {
         Self(ConcurrencyLimit::new(max))
     }

@@ -62,7 +62,6 @@ impl Problem {
     }
 
     /// Adds a field to the problem's JSON object.
-    #[must_use]
     pub(crate) fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.extra_json_fields.push((name, value.into()));
         self
@@ -87,7 +86,6 @@ impl Problem {
     }
 
     /// Says which line of a batch has the problem, counted from 1.
-    #[must_use]
     pub(crate) fn at_line(mut self, line: usize) -> Self {
         self.detail = format!("Line {line}: {}", self.detail);
         self.with("line", line)

@@ -42,9 +42,6 @@ const EFFECT_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 impl Node {
     /// Executes a command on the leader or on the node that it names, and waits until its effect is visible on this
     /// node. Commands are idempotent, so this retries until `deadline`.
-    ///
-    /// # Errors
-    /// See [`AdminCommandError`].
     pub(crate) async fn execute_admin_command(
         &self,
         command: AdminCommand,

@@ -22,7 +22,6 @@ const CONNECTIONS_ABSOLUTE_TOLERANCE: f64 = 8.0;
 impl Node {
     /// The nodes that take streams, the best one for a new stream first. The order is random within limits, so that
     /// clients that all take the first don't all go to one node.
-    #[must_use]
     pub(crate) fn nodes_for_stream(&self) -> Vec<NodeView> {
         rank_for_new_stream(self.cluster().nodes)
     }

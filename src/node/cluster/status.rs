@@ -91,7 +91,6 @@ impl NodeView {
 
 impl Node {
     /// The cluster, as this node sees it.
-    #[must_use]
     pub(crate) fn cluster(&self) -> ClusterView {
         let consensus = &self.inner.consensus;
         ClusterView::new(consensus.cluster(), self.inner.observer.state(), &clock_offsets(consensus))

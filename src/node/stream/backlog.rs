@@ -137,7 +137,6 @@ impl Stream {
     }
 
     /// Whether the stream ends because it has reached its limit of history bytes.
-    #[must_use]
     pub(crate) fn reached_replay_limit(&self) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.bytes_sent >= self.history_bytes_max)
     }

@@ -265,7 +265,6 @@ impl Node {
     }
 
     /// The topics selected by name that were closed by a final message at or before this position.
-    #[must_use]
     pub(crate) fn ended_topics(&self, selection: &Selection, position: Position) -> Vec<TopicName> {
         self.inner.consensus.replica().read(|machine| {
             let has_ended = |topic: &&TopicName| machine.final_position(topic).is_some_and(|last| last <= position);

@@ -122,7 +122,6 @@ pub(crate) struct StreamStats {
 
 impl StreamView {
     /// Whether the stream's client fails to keep up.
-    #[must_use]
     pub(crate) fn is_slow(&self) -> bool {
         self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER_BLOCKED_FOR
     }
@@ -130,7 +129,6 @@ impl StreamView {
 
 impl Node {
     /// The open streams of this node with a number above `after`, in order.
-    #[must_use]
     pub(crate) fn streams(&self, mut after: u64, limit: usize, slow_only: bool) -> Vec<StreamView> {
         let now = Instant::now();
         let position = self.inner.broker.position();

@@ -192,7 +192,6 @@ impl EncodedCommand {
     }
 
     /// The encoded command, including its version byte. [`Self::parse`] accepts these bytes.
-    #[must_use]
     pub(crate) fn as_bytes(&self) -> &Bytes {
         &self.0
     }

@@ -152,7 +152,6 @@ pub(crate) enum Event {
 
 impl Event {
     /// The position of the message, or the last one assigned before the event.
-    #[must_use]
     pub(crate) fn position(&self) -> Position {
         match self {
             Self::TopicCreated { position, .. }

@@ -92,7 +92,6 @@ impl Machine {
     }
 
     /// Estimates how many rows a checkpoint would write now, not counting idempotency keys.
-    #[must_use]
     pub(crate) fn changed_rows(&self) -> usize {
         let topics = self.topics.changed_rows();
         topics
@@ -104,7 +103,6 @@ impl Machine {
     }
 
     /// Bytes of the messages that a checkpoint would write now. Evicted ones don't count.
-    #[must_use]
     pub(crate) fn changed_bytes(&self) -> u64 {
         self.payloads.changed_bytes()
     }
@@ -195,7 +193,6 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
 
 impl Checkpoint {
     /// The last log entry that the checkpoint contains.
-    #[must_use]
     pub(crate) fn applied(&self) -> LogIndex {
         self.meta.applied
     }

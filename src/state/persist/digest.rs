@@ -58,7 +58,6 @@ impl Digest {
         self.0 = self.0.wrapping_sub(one.0);
     }
 
-    #[must_use]
     pub(crate) const fn get(self) -> u64 {
         self.0
     }
@@ -111,7 +110,6 @@ pub(crate) struct TopicDigest {
 
 impl TopicDigest {
     /// The first message that differs or is missing on one side. Ignores those that either node has evicted.
-    #[must_use]
     pub(crate) fn first_difference(&self, other: &Self) -> Option<Position> {
         let after = self.evicted.max(other.evicted);
         let kept = |digest: &Self| -> BTreeSet<(Position, Digest)> {
@@ -177,7 +175,6 @@ impl Machine {
 
     /// The digests of the whole state and of each topic at an entry, if they are still kept. The first call collects
     /// the digests of all topics, which are available only until topics have changed a million times.
-    #[must_use]
     pub(crate) fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         let recorded = self.recorded_digest(entry)?;
         let list = || {
@@ -187,13 +184,11 @@ impl Machine {
         recorded.with_topics.get_or_init(list).as_ref()
     }
 
-    #[must_use]
     pub(crate) fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         Some(&self.topics.by_id(id)?.name)
     }
 
     /// Digests of the retained messages of a topic, up to a position.
-    #[must_use]
     pub(crate) fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
         self.message_digests(id, Position::ZERO, up_to, usize::MAX)
     }

@@ -102,7 +102,6 @@ impl PackedRowDeletion {
 }
 
 /// The key range in which to look for a message. If the message is stored, it is in the last row of this range.
-#[must_use]
 pub(crate) fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
     RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
 }

@@ -8,13 +8,11 @@ use crate::state::Machine;
 
 impl Machine {
     /// Whether a topic exists and has presence, or is missing and has members.
-    #[must_use]
     pub(crate) fn has_presence(&self, topic: &TopicName) -> bool {
         self.presence_topic(topic).is_some()
     }
 
     /// The first `limit` members of a topic after `after`. `None` unless it [has presence](Self::has_presence).
-    #[must_use]
     pub(crate) fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
         let topic = self.presence_topic(topic)?;
         let Presence { rows, rosters, version, .. } = &self.presence;
@@ -26,19 +24,16 @@ impl Machine {
         })
     }
 
-    #[must_use]
     pub(crate) fn online_since(&self, user: &UserId) -> Option<Timestamp> {
         self.presence.online_since(user)
     }
 
     /// The number of the cluster's latest presence event, comparable with [`Roster::version`].
-    #[must_use]
     pub(crate) fn presence_version(&self) -> u64 {
         self.presence.version
     }
 
     /// Where a user is online. `None` if offline.
-    #[must_use]
     pub(crate) fn user_status(&self, user: &UserId) -> Option<UserStatus> {
         let rows = self.presence.users.rows(user.as_str()).filter_map(|row_id| self.presence.rows.get(row_id));
         let topics = rows.filter_map(|row| {
@@ -49,7 +44,6 @@ impl Machine {
     }
 
     /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
-    #[must_use]
     pub(crate) fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
         let (data, nodes) = self.member(topic, user)?;
         nodes.contains(&node).then_some(data)
@@ -87,14 +81,12 @@ impl Machine {
     }
 
     /// The number of members of all topics.
-    #[must_use]
     pub(crate) fn member_count(&self) -> usize {
         self.presence.rows.len()
     }
 
     /// Increases when nodes may have to report their subscribers again: presence was enabled on a topic, or cleared for
     /// a node that may still be running.
-    #[must_use]
     pub(crate) fn presence_resets(&self) -> u64 {
         self.presence.report_request_count
     }

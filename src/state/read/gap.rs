@@ -39,7 +39,6 @@ pub(super) struct LossCounters {
 
 impl Machine {
     /// What a client of a topic has missed after `cursor`.
-    #[must_use]
     pub(crate) fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
         self.gap_of(name, self.topics.get(name), cursor)
     }

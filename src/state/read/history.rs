@@ -25,7 +25,6 @@ pub(crate) enum MessageSource {
 }
 
 impl MessageSource {
-    #[must_use]
     pub(crate) fn position(&self) -> Position {
         match self {
             Self::Memory(message) => message.position,
@@ -69,7 +68,6 @@ pub(crate) struct HistoryRange {
 
 impl Machine {
     /// A page of a topic's history; `None` if there is no such topic.
-    #[must_use]
     pub(crate) fn history(&self, name: &TopicName, range: HistoryRange, limit: PageLimit) -> Option<Page> {
         let topic = self.topics.get(name)?;
         let start = topic.seq_after(range.after);
@@ -84,7 +82,6 @@ impl Machine {
     }
 
     /// A page of the messages that `refs` point to, without those that have been evicted in the meantime.
-    #[must_use]
     pub(crate) fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
         let find = |MessageRef { topic, position }: &MessageRef| {
             let topic = self.topics.get(topic)?;

@@ -10,7 +10,6 @@ use crate::storage::durable::write_atomically;
 impl DataDir {
     /// The last known addresses of the other nodes, for use before consensus runs. The addresses are only an
     /// optimization, so an unreadable file yields an empty list.
-    #[must_use]
     pub(crate) fn peers(&self) -> Vec<String> {
         Self::peers_at(&self.path)
     }

@@ -42,7 +42,6 @@ impl BootstrapPlanFile {
     }
 
     /// The error for a plan that can't be decoded.
-    #[must_use]
     pub(crate) fn damaged(&self, what: String) -> DataDirError {
         DataDirError::Damaged { file: self.0.clone(), what }
     }

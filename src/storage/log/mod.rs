@@ -216,7 +216,6 @@ impl Log {
 
     /// Reads the existing entries of a range from the cache, without disk I/O. Returns `None` unless all of them are
     /// cached.
-    #[must_use]
     pub(crate) fn read_cached(
         &self,
         from: LogIndex,
@@ -234,7 +233,6 @@ impl Log {
 
     /// The index of the last entry before the newest `segments` segments. Purging up to this index keeps about
     /// `segments` times [`LogOptions::segment_bytes`] of the log.
-    #[must_use]
     pub(crate) fn last_before(&self, segments: u64) -> Option<LogIndex> {
         self.handle.shared.last_index_before_newest(segments)
     }

@@ -22,7 +22,6 @@ pub struct LogState {
 
 impl LogState {
     /// Whether nothing was ever written to the log.
-    #[must_use]
     pub(crate) fn is_blank(&self) -> bool {
         *self == Self::default()
     }

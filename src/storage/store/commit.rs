@@ -70,9 +70,6 @@ impl Store {
 
     /// Whether a commit that writes `bytes` is likely to fit on the disk. This also [reserves](Self::reserve) the
     /// minimum space that sled needs for a commit.
-    ///
-    /// # Errors
-    /// As [`Self::reserve`].
     pub(crate) fn has_room_for(&self, bytes: u64) -> Result<bool, StoreError> {
         Ok(self.reserve(BATCH_RESERVATION_BYTES_MIN)? && self.space()?.free >= bytes)
     }
@@ -84,9 +81,6 @@ impl Store {
     }
 
     /// Writes sled's rows and the manifest to a new database, which replaces the current one.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
     pub(crate) fn renew_database(&self) -> Result<(), StoreError> {
         self.replace_database(&mut *self.lock_writer()?)
     }

@@ -160,9 +160,6 @@ pub(crate) fn verify_export(file: &Path) -> Result<(), StoreError> {
 
 /// The rows of an exported file, sorted by key. Reads one block at a time. If no item is an error, the whole file is
 /// valid.
-///
-/// # Errors
-/// As [`verify_export`].
 pub(crate) fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, StoreError>>, StoreError> {
     Ok(Reader::open(file)?.rows())
 }

@@ -43,9 +43,6 @@ impl<'a> ResumableImport<'a> {
     }
 
     /// Begins to stage the export, which `input` must provide from its first byte. Restored rows aren't written again.
-    ///
-    /// # Errors
-    /// As [`Store::import`].
     pub(crate) fn stage(self, input: impl Read + 'a) -> Result<Staging<'a>, StoreError> {
         let mut staging = Staging::new(self.store, Reader::new(self.store.inner.directory.path(), input)?);
 
@@ -101,9 +98,6 @@ impl<'a> Staging<'a> {
     }
 
     /// Stages the remaining rows, and creates the new database.
-    ///
-    /// # Errors
-    /// As [`Store::import`].
     pub(crate) fn finish(self) -> Result<Import, StoreError> {
         let mut stager = self.0.into_inner();
         while !stager.unverified_keys.is_empty() {
@@ -183,9 +177,6 @@ impl Store {
 
     /// Writes the rows of an exported file to new files, without changing the store or delaying a commit. The exported
     /// file is destroyed, because its disk space is freed as it is read.
-    ///
-    /// # Errors
-    /// As [`Self::import`].
     pub(crate) fn begin_import(&self, file: &Path) -> Result<Import, StoreError> {
         Staging::new(self, Reader::open(file)?.with_hole_punching()?).finish()
     }
@@ -202,9 +193,6 @@ impl Store {
     }
 
     /// Atomically replaces the store with a staged import, and returns the new store. This needs no disk space.
-    ///
-    /// # Errors
-    /// As [`Self::import`].
     pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
         let mut writer = self.lock_writer()?;
         contents.segments.keep_files_on_drop();

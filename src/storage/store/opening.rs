@@ -63,9 +63,6 @@ impl Store {
 
     /// Deletes the segments that were unreadable when the store was opened, and any orphan segments that aren't in
     /// the manifest. The caller must make sure that they hold no retained data.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
     pub(crate) fn forget_unreadable(&self) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         let update = self.segments().update_dropping_unreadable();

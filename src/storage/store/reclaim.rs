@@ -38,9 +38,6 @@ pub(crate) struct DeadBytes {
 impl Store {
     /// Runs one compaction step to free space. `spare_bytes` is how much can still be written: the lower it is, the
     /// less deleted data is tolerated. Returns `false` if there was nothing to do, or no room to do it.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
     pub(crate) fn reclaim(&self, free_bytes: u64, spare_bytes: u64) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
 
@@ -69,9 +66,6 @@ impl Store {
 
     /// Runs one compaction step to erase data that was deleted before the time `before`. Returns roughly how many bytes
     /// the step has read, or `None` if it could do nothing.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
     pub(crate) fn sweep(&self, before: Instant, free_bytes: u64) -> Result<Option<u64>, StoreError> {
         let mut writer = self.lock_writer()?;
         let segments = self.segments();

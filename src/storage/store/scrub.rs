@@ -59,9 +59,6 @@ impl Store {
 
     /// Scrubs about `bytes` of the newest metadata segments. Rewrites each damaged segment whose live rows can all
     /// still be read from one of its two files.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
     pub(crate) fn scrub_metadata(&self, mut bytes: u64) -> Result<(), StoreError> {
         let is_metadata = |usage: &&SegmentUsage| usage.segment.is_metadata();
         let numbers: Vec<_> =
