@@ -41,7 +41,7 @@ use self::response::read_object;
 use self::retry::{Contact, Retry};
 pub use self::server::{Server, ServerError};
 pub(crate) use self::start::Start;
-pub(crate) use self::status_stream::{StatusEvent, StatusStream};
+pub(crate) use self::status_stream::StatusEvent;
 pub(crate) use self::subscription::Step;
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;

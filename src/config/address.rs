@@ -190,10 +190,6 @@ fn is_confidential(url: &Url) -> bool {
 pub(crate) struct AuthUrl(pub(crate) SecretUrl);
 
 impl AuthUrl {
-    pub(crate) fn as_str(&self) -> &str {
-        self.0.expose().as_str()
-    }
-
     pub(super) fn is_confidential(&self) -> bool {
         is_confidential(self.0.expose())
     }
@@ -255,11 +251,6 @@ pub(crate) struct AudienceUrl(Vec<HttpUrl>);
 struct HttpUrl(String);
 
 impl AudienceUrl {
-    /// Returns the first URL.
-    pub(crate) fn as_str(&self) -> &str {
-        self.all().next().unwrap_or_default()
-    }
-
     pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|HttpUrl(url)| url.as_str())
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use rustix::process::{getegid, geteuid};
 use thiserror::Error;
@@ -54,12 +54,8 @@ impl ClusterSecret {
     ///
     /// # Errors
     /// The file can't be read, or its content is too short, too long, a public key or an unresolved reference to a
-    /// vault. Placeholders are accepted here, since the node's settings decide whether they are allowed.
-    pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
-        Self::from_input(&Input::file(path), Placeholders::Allowed)
-    }
-
-    pub(super) fn from_input(input: &Input, placeholders: Placeholders) -> Result<Self, SecretError> {
+    /// vault.
+    pub(super) fn read(input: &Input, placeholders: Placeholders) -> Result<Self, SecretError> {
         let unreadable = |source| SecretError::Unreadable { path: input.name(), source };
         let bytes = input.read().map_err(unreadable)?;
         let metadata = input.path().map(fs::metadata).transpose().map_err(unreadable)?;
@@ -116,13 +112,19 @@ fn permission_advice(owner: u32, group: u32) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    fn read_file(path: &Path) -> Result<ClusterSecret, SecretError> {
+        ClusterSecret::read(&Input::file(path), Placeholders::Allowed)
+    }
 
     fn read(content: &[u8]) -> Result<ClusterSecret, SecretError> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("secret");
         fs::write(&path, content).expect("written");
-        ClusterSecret::read(&path)
+        read_file(&path)
     }
 
     #[test]
@@ -139,8 +141,8 @@ mod tests {
     #[test]
     fn an_oversized_or_unreadable_secret_file_is_refused() {
         assert!(matches!(read(&[b'a'; ClusterSecret::LEN_BYTES_MAX + 1]), Err(SecretError::Long { .. })));
-        assert!(matches!(ClusterSecret::read(Path::new("/nowhere/secret")), Err(SecretError::Unreadable { .. })));
-        assert!(matches!(ClusterSecret::read(Path::new("/")), Err(SecretError::Unreadable { .. })));
+        assert!(matches!(read_file(Path::new("/nowhere/secret")), Err(SecretError::Unreadable { .. })));
+        assert!(matches!(read_file(Path::new("/")), Err(SecretError::Unreadable { .. })));
     }
 
     #[test]

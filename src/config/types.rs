@@ -101,10 +101,6 @@ impl ParseValue for Duration {
 pub(crate) struct Size(u64);
 
 impl Size {
-    pub(crate) const fn new(bytes: u64) -> Self {
-        Self(bytes)
-    }
-
     pub(crate) const fn bytes(self) -> u64 {
         self.0
     }

@@ -59,18 +59,15 @@ use uuid::Uuid;
 
 pub(crate) use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
-pub(crate) use self::codec::CodecError;
 pub(crate) use self::disk::backup_origin::BackupOrigin;
 pub(crate) use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};
 use self::disk::exports::{SnapshotExports, Verification};
 use self::disk::log_storage::LogStorage;
-pub(crate) use self::disk::new_cluster::{
-    BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
-};
+pub(crate) use self::disk::new_cluster::{BackupSummary, NewClusterError, RecoveryPoint, inspect_backup, restore};
 pub(crate) use self::disk::plan::{FreeSpace, Headroom};
 use self::disk::receiver::SnapshotReceiver;
-pub(crate) use self::disk::recovery::{Recovered, RecoveryError, open_log, recover, recover_reporting_disk_full};
+pub(crate) use self::disk::recovery::{Recovered, RecoveryError, open_log, recover};
 pub(crate) use self::disk::redundancy::MajorityCopy;
 pub(crate) use self::disk::replica::{CheckpointError, Progress, Replica};
 pub(crate) use self::disk::rescue::{RecoveryDataLoss, Rescue};

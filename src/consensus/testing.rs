@@ -45,8 +45,9 @@ pub(super) async fn start_first_node_on(
     second: Option<ClusterNode>,
 ) -> Consensus {
     let (node, peers, incoming_dir) = (NodeId::new(1), Peers::new(endpoint(1)), dir.join("incoming"));
-    let recovered =
-        Box::pin(recover(log, &dir.join("state"), &incoming_dir, &peers, &[])).await.expect("an empty store");
+    let recovered = Box::pin(recover(log, &dir.join("state"), &incoming_dir, &peers, &[], &false.into()))
+        .await
+        .expect("an empty store");
     // The epoch identifies the cluster's history in SSE event ids.
     let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
     let options = Options {

@@ -19,10 +19,6 @@ impl ClockOffset {
         Self(clock.as_millis().cast_signed() - cluster_time.as_millis().cast_signed())
     }
 
-    pub(crate) fn from_millis(millis: i64) -> Self {
-        Self(millis)
-    }
-
     pub(crate) fn as_millis(self) -> i64 {
         self.0
     }

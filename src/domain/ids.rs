@@ -18,7 +18,7 @@ macro_rules! number {
                 self.0
             }
 
-            pub(crate) const fn next(self) -> Self {
+            $vis const fn next(self) -> Self {
                 Self(self.0 + 1)
             }
         }

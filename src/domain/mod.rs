@@ -70,7 +70,7 @@ pub(crate) use pattern::{Pattern, PatternError, Selection};
 pub(crate) use pattern_index::PatternIndex;
 pub(crate) use pattern_template::{Literal, LiteralError, PatternTemplate};
 pub(crate) use temporary_cluster::TemporaryCluster;
-pub(crate) use timestamp::{Timestamp, TimestampError};
+pub(crate) use timestamp::Timestamp;
 pub(crate) use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub(crate) use token_key::TokenKey;
 pub(crate) use topic_name::{TopicName, TopicNameError};
@@ -79,4 +79,4 @@ pub(crate) use topic_settings::{
     RetentionChange, SettingsChange, TopicPolicy, TopicSettings,
 };
 pub(crate) use trace_context::{SpanId, TraceContext, TraceId};
-pub(crate) use user_id::{MemberData, MemberDataError, UserId, UserIdError};
+pub(crate) use user_id::{MemberData, UserId, UserIdError};

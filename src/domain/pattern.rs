@@ -156,10 +156,6 @@ impl Selection {
     pub(crate) fn contains(&self, name: &TopicName) -> bool {
         self.topics.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.topics.is_empty() && self.patterns.is_empty()
-    }
 }
 
 #[cfg(test)]

@@ -75,14 +75,9 @@ impl Api {
         &self.app
     }
 
-    /// Handles a request, and records its metrics and its trace. A panic becomes an error response.
-    pub(crate) async fn handle(&self, request: Request) -> Response {
-        self.handle_streaming(request).await.into_response()
-    }
-
-    /// Handles a request. An SSE stream is returned as a stream instead of a body, so that the server can write it
-    /// directly to the socket.
-    pub(super) async fn handle_streaming(&self, mut request: Request) -> ServiceResponse<Events> {
+    /// Handles a request, and records its metrics and its trace. A panic becomes an error response. An SSE stream is
+    /// returned as a stream instead of a body, so that the server can write it directly to the socket.
+    pub(super) async fn handle(&self, mut request: Request) -> ServiceResponse<Events> {
         let target = self.classifier.classify(&mut request);
         let route = target.route;
         let timer = self.app.metrics.request(request.method(), route);

@@ -39,6 +39,7 @@ macro_rules! catalogue {
             }
 
             /// Describes when the error occurs, for the manual's list of error codes.
+            #[allow(dead_code, reason = "the test that writes the manual includes this file")]
             pub(crate) const fn condition(self) -> &'static str {
                 match self {
                     $(Self::$code => $condition,)*
@@ -46,6 +47,7 @@ macro_rules! catalogue {
             }
 
             /// Describes what to do about the error, for the manual's list of error codes.
+            #[allow(dead_code, reason = "the test that writes the manual includes this file")]
             pub(crate) const fn advice(self) -> &'static str {
                 match self {
                     $(Self::$code => $advice,)*

@@ -31,14 +31,9 @@ pub(crate) struct StartupGate {
 }
 
 impl StartupGate {
-    /// Creates a gate that stays closed until [`Self::open`] is called.
-    pub(crate) fn new(options: &Options) -> Self {
-        Self::for_node(options, false)
-    }
-
-    /// Creates a closed gate. An ephemeral node also serves an empty `/metrics` while it waits to join, since a failed
+    /// Creates a gate that stays closed until [`Self::open`]. An ephemeral node also serves an empty `/metrics` while it waits to join, since a failed
     /// scrape would raise an alert.
-    pub(crate) fn for_node(options: &Options, is_ephemeral: bool) -> Self {
+    pub(crate) fn new(options: &Options, is_ephemeral: bool) -> Self {
         let mut startup_probe_routes = Router::new().route("/livez", get(health::live));
         if is_ephemeral {
             startup_probe_routes =
@@ -82,7 +77,7 @@ impl StartupGate {
 
     pub(super) async fn handle(&self, mut request: Request) -> ServiceResponse<Events> {
         match self.api().await {
-            Some(api) => api.handle_streaming(request).await,
+            Some(api) => api.handle(request).await,
             None => {
                 self.classifier.classify(&mut request);
                 let page = origin::credentialed_origin(&self.origins, request.headers());

@@ -70,9 +70,7 @@ pub(crate) use self::cluster::admin_command::AdminCommandError;
 use self::cluster::balancer::Balancer;
 pub(crate) use self::cluster::bootstrap::Bootstrap;
 use self::cluster::capacity::DiskCapacity;
-pub(crate) use self::cluster::disaster_recovery::{
-    DisasterRecoveryError, RecoveredCluster, RecoveryPlan, force_new_cluster, restore_backup, restore_stream,
-};
+pub(crate) use self::cluster::disaster_recovery::{RecoveredCluster, RecoveryPlan, restore_backup, restore_stream};
 use self::cluster::drain::Drain;
 use self::cluster::formats::Formats;
 pub(crate) use self::cluster::join_log::JoinLog;
@@ -99,9 +97,7 @@ pub(crate) use self::read_ahead::BufferedOutboxRows;
 pub(crate) use self::settings::{Connections, NodeSettings, TopicDefaults};
 pub use self::startup::NodeError;
 use self::stream::{FrameCache, StreamRegistry};
-pub(crate) use self::stream::{
-    HubStreamRequest, NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView,
-};
+pub(crate) use self::stream::{HubStreamRequest, NotServing, Start, Stream, StreamAuth, StreamPhase, StreamStats};
 pub(crate) use self::topics::SubscriberCount;
 pub(crate) use self::users::UserReports;
 use self::webhook::WebhookState;
@@ -115,8 +111,7 @@ use crate::token_buckets::TokenBuckets;
 // `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupOrigin, BackupSummary, CheckpointOptions, ClusterNode, Erasure, Expelled,
-    Fault, MajorityCopy, NewClusterError, RecoveryDataLoss, RecoveryPoint, Role, SnapshotError, StartError, Timing,
-    VOTERS_MAX, inspect_backup,
+    Fault, MajorityCopy, RecoveryDataLoss, RecoveryPoint, Role, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
 pub(crate) use crate::control::NodeState;
@@ -208,8 +203,6 @@ pub(crate) struct NodeMetrics {
     pub(crate) topics: usize,
     /// Members of all topics with presence.
     pub(crate) members: usize,
-    /// The timestamp of the last log entry applied.
-    pub(crate) time: Timestamp,
     pub(crate) clock_offset: ClockOffset,
 }
 
@@ -298,7 +291,6 @@ impl Node {
             position: machine.position(),
             topics: machine.topic_count(),
             members: machine.member_count(),
-            time: machine.time(),
             clock_offset,
             evicted: machine.evicted(),
         })

@@ -69,7 +69,7 @@ impl Peer {
         self.send(kind, payload, time_limit).await?.response().await
     }
 
-    /// Queues a call and returns as soon as [`IN_FLIGHT_BYTES_MAX`](super::IN_FLIGHT_BYTES_MAX) allows it, without waiting
+    /// Queues a call and returns as soon as [`IN_FLIGHT_BYTES_MAX`](super::link::IN_FLIGHT_BYTES_MAX) allows it, without waiting
     /// for the response.
     ///
     /// Calls arrive in the order in which they were queued, as long as the connection holds. If it breaks, its calls

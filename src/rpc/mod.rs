@@ -6,11 +6,11 @@
 //! Invariants:
 //!
 //! - Every wait has a timeout: a DNS lookup, connecting, the handshake, a call, silence, a write. A partition that sends no reset is
-//!   noticed when the first call times out, and on an idle connection within [`IDLE_TIMEOUT`].
+//!   noticed when the first call times out, and on an idle connection within [`link::IDLE_TIMEOUT`].
 //! - A failed call says whether it was certainly not sent or may have been executed ([`CallError`]). Nothing is
 //!   retried here.
 //! - Calls arrive in the order in which they were sent. Responses come in any order.
-//! - Both sides know how much may be in flight ([`IN_FLIGHT_BYTES_MAX`]), so every queue is bounded.
+//! - Both sides know how much may be in flight ([`link::IN_FLIGHT_BYTES_MAX`]), so every queue is bounded.
 //! - Nodes that have reached each other need no DNS. A remembered address is verified before it is called as a member,
 //!   and only calls between nodes use one (`dial`).
 //! - With a [`Secret`], both sides prove that they know it before anything else happens, and a frame that is forged,
@@ -44,16 +44,12 @@ pub use client::Peer;
 pub(crate) use client::Pending;
 pub(crate) use dial::CONNECT_TIMEOUT;
 pub use endpoint::{Channel, Endpoint, Target};
-pub(crate) use frame::{FrameError, PAYLOAD_BYTES_MAX};
-pub(crate) use handshake::{Callers, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
+pub(crate) use handshake::{Callers, HandshakeError, PeerHello};
 pub use last_contact::LastContact;
 pub(crate) use last_contact::Sighting;
-pub(crate) use link::{
-    HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT,
-};
 pub use refusal::Refusal;
 pub(crate) use secret::Secret;
 pub use secret::SecretError;
 pub(crate) use send_gate::SendGate;
 pub use server::Connection;
-pub(crate) use server::{Replier, Request, ResponseTooLarge};
+pub(crate) use server::{Replier, Request};

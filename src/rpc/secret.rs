@@ -1,27 +1,22 @@
 //! The cluster secret.
 
 use std::fmt;
-use std::io;
-use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
 use super::mac::MacKey;
-use crate::text;
 
 /// The secret that all nodes of a cluster share. It is never sent and never printed.
 ///
 /// It should be random, not a word, since any host that a node connects to can brute-force its handshake HMAC offline:
 /// `head -c 32 /dev/urandom | base64`.
 #[derive(Clone)]
-pub(crate) struct Secret(MacKey);
+pub struct Secret(MacKey);
 
-/// Why a [`Secret`] can't be loaded.
+/// Why a [`Secret`] can't be used.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SecretError {
-    #[error("the secret file {} can't be read", path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
     #[error("a cluster secret must be at least {} bytes, but this one is {len_bytes}", Secret::LEN_BYTES_MIN)]
     TooShort { len_bytes: usize },
     #[error("a cluster secret must be at most {} bytes: is this the right file?", Secret::LEN_BYTES_MAX)]
@@ -47,14 +42,6 @@ impl Secret {
         }
     }
 
-    /// Reads the secret from a file. Blocks.
-    ///
-    /// # Errors
-    /// Unreadable, too short or too long.
-    pub(crate) fn from_file(path: &Path) -> Result<Self, SecretError> {
-        Self::new(&text::read(path).map_err(|source| SecretError::Unreadable { path: path.to_owned(), source })?)
-    }
-
     pub(super) fn key(&self) -> &MacKey {
         &self.0
     }
@@ -77,16 +64,6 @@ mod tests {
         assert!(matches!(tag(b" 0123456789abcde\n"), Err(SecretError::TooShort { len_bytes: 15 })));
         assert!(tag(&[b'x'; 4096]).is_ok());
         assert!(matches!(tag(&[b'x'; 4097]), Err(SecretError::TooLong)));
-    }
-
-    #[test]
-    fn a_secret_comes_from_a_file_and_a_missing_file_is_named() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let path = dir.path().join("secret");
-        let error = Secret::from_file(&path).expect_err("no file");
-        assert!(error.to_string().contains(&path.display().to_string()), "{error}");
-        std::fs::write(&path, "0123456789abcdef\n").expect("written");
-        assert!(Secret::from_file(&path).is_ok());
     }
 
     #[test]

@@ -60,8 +60,8 @@ pub use crate::consensus::Expelled;
 use crate::http::{self, Api};
 pub(crate) use crate::node::remedy::Remedy;
 pub(crate) use crate::node::{
-    BackupOrigin, BackupSummary, DisasterRecoveryError, NewClusterError, RecoveredCluster, RecoveryDataLoss,
-    RecoveryPlan, RecoveryPoint, force_new_cluster, inspect_backup, restore_backup, restore_stream,
+    BackupOrigin, BackupSummary, RecoveredCluster, RecoveryDataLoss, RecoveryPlan, RecoveryPoint, inspect_backup,
+    restore_backup, restore_stream,
 };
 use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 use crate::peer;

@@ -91,7 +91,7 @@ impl<'a> Parts<'a> {
         let verifiers = keys.iter().map(|(verifier, _)| Arc::clone(verifier)).collect();
         watch_files(config, certificates.clone(), keys, reload, &rejected_files, tasks);
 
-        let gate = StartupGate::for_node(&options, config.ephemeral);
+        let gate = StartupGate::new(&options, config.ephemeral);
         let outbox = outbox::options(config).map(|options| (outbox, options));
         let webhook = webhook::options(config);
         let parts = Self {

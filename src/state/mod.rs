@@ -14,7 +14,7 @@
 //! [`Machine::end_checkpoint`] drops the frozen payloads. From then on a [`MessageSource`] names the row in the store.
 //! Messages that were evicted before the freeze are never written.
 //!
-//! After a restart, [`Machine::restore`] builds the state machine from these rows, and later log entries are applied
+//! After a restart, a [`MachineBuilder`] builds the state machine from these rows, and later log entries are applied
 //! again. The rows hold everything that affects the future, even the order in which topics are checked for expiry: a
 //! restored state machine continues exactly like one that never stopped. After a checkpoint the rows are the canonical
 //! bytes of the state; the property tests compare them.
@@ -25,7 +25,7 @@
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
-//! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has
+//! - The work for one entry is bounded by its commands and [a budget](topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX), not by the time that has
 //!   passed.
 //! - The cost of reading by patterns depends on the topics that match, not on the number of all topics. A [`Search`] or
 //!   a [`HistoryScan`] reads in short steps.
@@ -63,14 +63,14 @@ pub(crate) use multi_topic::{BatchItem, ItemRefusal, TopicMessages};
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
 pub(crate) use persist::check::CheckpointSummary;
 pub(crate) use persist::checkpoint::Checkpoint;
-pub(crate) use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
+pub(crate) use persist::digest::{Digest, TopicDigest};
 pub(crate) use persist::repair::{DamagedRowContent, MissingMessages, PackedRows, TopicLoss, pack_for_repair};
 pub(crate) use persist::restore::{Inconsistency, MachineBuilder, RestoreError, RowCounts};
 pub(crate) use persist::salvage::{LostTopic, Salvage};
 pub(crate) use persist::{eviction, rows};
 pub(crate) use presence::{
-    EncodedList, MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, MemberLimit, PresenceEntry, PresentUser,
-    Roster, RosterChange, UserStatus,
+    EncodedList, MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MemberLimit, PresenceEntry, PresentUser, Roster, RosterChange,
+    UserStatus,
 };
 pub(crate) use read::gap::{Gap, Missed};
 pub(crate) use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
@@ -78,7 +78,6 @@ pub(crate) use read::history_scan::{HistoryScan, HistoryScanContext, HistoryScan
 pub(crate) use read::search::Search;
 pub(crate) use read::unread::UnreadMessages;
 pub(crate) use topics::TopicInfo;
-pub(crate) use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub(crate) use topics::tombstones::TOMBSTONES_MAX;
 pub(crate) use topics::topic::TopicId;

@@ -22,6 +22,6 @@ pub(crate) use set_aside::SetAside;
 pub(crate) use space::{Ballast, Space};
 pub use store::{Change, Export, KEY_BYTES_MAX, Row, Store, StoreError, VALUE_BYTES_MAX};
 pub(crate) use store::{
-    DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, Rows, SalvagedStore, Staging,
-    VirtualExport, disk_bytes_for_import, exported_rows, verify_export,
+    DamagedRow, DeadBytes, FrozenRows, Import, ImportJournal, ResumableImport, SalvagedStore, Staging, VirtualExport,
+    disk_bytes_for_import, exported_rows,
 };

@@ -42,10 +42,6 @@ pub struct Panic {
 }
 
 impl Supervisor {
-    pub(crate) fn new(tracker: TaskTracker, stop: CancellationToken) -> Self {
-        Self { tracker, stop, ..Self::default() }
-    }
-
     /// Spawns a task that is cancelled when the node stops.
     pub(crate) fn spawn(&self, name: &'static str, work: impl Future + Send + 'static) -> JoinHandle<()> {
         self.spawn_graceful(name, self.stop.clone().run_until_cancelled_owned(work.map(drop).boxed()))

@@ -120,7 +120,7 @@ async fn with_node(work: impl AsyncFnOnce(User)) {
     let ((serves, mut served), stop) = (mpsc::unbounded_channel(), CancellationToken::new());
     let report = |event: ServerEvent<'_>| match event {
         ServerEvent::Serves(report) => serves.send(report.url.clone()).map_err(io::Error::other),
-        ServerEvent::Condition(_) | ServerEvent::Stops => Ok(()),
+        _ => Ok(()),
     };
     let run = Box::pin(server.run(Handle::current(), report, stop.cancelled(), Arc::default()));
     let user = async {

@@ -601,7 +601,8 @@ fn a_passphrase_is_accepted_as_a_hub_secret_but_a_public_key_in_any_form_is_not(
         &pem.lines().filter(|line| !line.starts_with('-')).collect::<String>(),
         "two lines of text\nthat are longer than 32 bytes",
     ] {
-        let is_secret = KeySet::secret_or_keys(text.as_bytes()).is_ok_and(|keys| keys.public().is_empty());
+        let is_secret =
+            KeySet::secret_or_keys(text.as_bytes()).is_ok_and(|keys| keys.public().hashes().next().is_none());
         assert!(!is_secret, "{text}");
     }
 }

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::exports::SnapshotExports;
-use super::new_cluster::{NewClusterError, force_new_cluster};
 use super::recovery::{self, Recovered};
 use super::replica::{Replica, StoreMetadata};
 use super::rescue::{RecoveryDataLoss, Rescue};
@@ -70,7 +69,9 @@ impl Fixture {
 
     async fn recover(&self) -> Recovered {
         let (state_dir, incoming_dir, peers) = (self.dir.state_dir(), self.dir.incoming_dir(), Peers::new(endpoint(1)));
-        Box::pin(recovery::recover(self.log(), &state_dir, &incoming_dir, &peers, &[])).await.expect("recovered")
+        Box::pin(recovery::recover(self.log(), &state_dir, &incoming_dir, &peers, &[], &false.into()))
+            .await
+            .expect("recovered")
     }
 
     async fn start(&self) -> Consensus {
@@ -244,34 +245,6 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_does_not_count_as_a_copy_of_
     flip_bit(&find(&fixture.segments_dir(), "message 2"));
     assert!(consensus.replica().store().all().any(|row| row.is_err()));
     assert!(consensus.describe_store().await.is_none());
-}
-
-#[tokio::test]
-async fn no_new_cluster_is_forced_from_a_purged_log_without_its_store() {
-    // The log still has a membership, so only the messages would be missing.
-    let mut entries = history(&[1, 2, 3], 3);
-    entries.push(RaftEntry { log_id: LogId { leader_id: 1.into(), index: 4 }, ..entries[0].clone() });
-    let fixture = Fixture::new(&entries, &entries[..=3]).await;
-    fixture.purge_log(entries[3].log_id);
-    fs::remove_dir_all(fixture.dir.state_dir()).expect("removed");
-
-    let forced = force_new_cluster(&fixture.log(), &fixture.dir.state_dir(), NodeId::new(1), || Ok(()));
-    assert!(matches!(forced, Err(NewClusterError::Hole { .. })), "{forced:?}");
-    assert!(!fixture.dir.state_dir().exists());
-}
-
-#[tokio::test]
-async fn forcing_a_new_cluster_a_second_time_changes_nothing() {
-    let entries = history(&[1, 2, 3], 3);
-    let fixture = Fixture::new(&entries, &entries).await;
-    let (log, state_dir, node) = (fixture.log(), fixture.dir.state_dir(), NodeId::new(1));
-    let point = force_new_cluster(&log, &state_dir, node, || Ok(())).expect("forced");
-    assert_eq!(point.map(|point| point.entry), Some(LogIndex::new(3)));
-
-    let before = log.state();
-    let point = force_new_cluster(&log, &state_dir, node, || panic!("the cluster would get another id"));
-    assert_eq!(point.expect("no error"), None);
-    assert_eq!(log.state(), before);
 }
 
 #[tokio::test]

@@ -14,13 +14,13 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use thiserror::Error;
 
+use super::loading;
 use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
-use super::{loading, recovery};
 use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, NodeKind, RaftEntry, RaftNode, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp};
-use crate::state::{self, CheckpointSummary, Salvage};
+use crate::state::CheckpointSummary;
 use crate::storage::{Log, LogError, Row, Store, StoreError};
 
 /// No new cluster could be made.
@@ -31,11 +31,6 @@ pub(crate) enum NewClusterError {
     Rows(#[from] SnapshotError),
     #[error("it contains no applied entries")]
     Empty,
-    #[error("the checkpoint is lost or older than the log, which reaches back only to entry {first}")]
-    Hole { first: LogIndex },
-    /// The node was removed from the cluster, or never joined it.
-    #[error("node {node} is not a member of its cluster")]
-    NotMember { node: NodeId },
     #[error(transparent)]
     Log(#[from] LogError),
     /// The log could not be written, or is of another version.
@@ -112,55 +107,6 @@ pub(crate) fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(Bac
     // cluster exists.
     append_sole_member(log, applied, node, RaftNode::default())?;
     Ok((summary, node))
-}
-
-/// Makes a node the only member of its cluster. `None` if it already is. Calls `before_write` between the checks and
-/// the first write. Blocks.
-///
-/// # Errors
-/// The node's data is incomplete, or the disk can't be written.
-pub(crate) fn force_new_cluster(
-    log: &Log,
-    state_dir: &Path,
-    node: NodeId,
-    before_write: impl FnOnce() -> io::Result<()>,
-) -> Result<Option<RecoveryPoint>, NewClusterError> {
-    let purged: Option<LogId> = recovery::last_purged_id(log).map_err(io_error)?;
-    let hole = NewClusterError::Hole { first: log.state().first };
-    if purged.is_some() && Store::is_blank(state_dir) {
-        return Err(hole);
-    }
-
-    let is_recent = |store: &Store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) };
-    let (store, loaded) = loading::open(state_dir, is_recent)?;
-    // If the store is damaged, load its intact rows, as the node will do when it starts as the only member.
-    let (machine, checkpoint_meta) = loaded.or_else(|_| loading::salvage(&store, Salvage::new()))?;
-
-    // Find the last log id, membership and timestamp, including uncommitted entries.
-    let mut last = checkpoint_meta.applied.max(purged);
-    let mut membership = checkpoint_meta.membership.membership().clone();
-    let mut time = machine.time();
-    for entry in recovery::entries(log) {
-        let entry = entry?;
-        last = last.max(Some(entry.log_id));
-        match entry.payload {
-            EntryPayload::Membership(changed) => membership = changed,
-            EntryPayload::Normal(proposal) => {
-                time = time.max(state::Entry::decode(&proposal.0).map_err(io_error)?.time);
-            }
-            EntryPayload::Blank => {}
-        }
-    }
-
-    let last = last.ok_or(NewClusterError::Empty)?;
-    let member = membership.get_node(&node).cloned().ok_or(NewClusterError::NotMember { node })?;
-    if membership.nodes().count() == 1 && membership.voter_ids().eq([node]) {
-        return Ok(None);
-    }
-
-    before_write()?;
-    append_sole_member(log, last, node, member)?;
-    Ok(Some(RecoveryPoint { entry: LogIndex::new(last.index), time }))
 }
 
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.

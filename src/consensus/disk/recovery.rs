@@ -152,21 +152,9 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
     Log::open(&dir.log_dir(), options)
 }
 
-/// Reads the store and checks that the log follows it without a gap. Peers at `addresses` can replace a lost store.
-/// If that lacks disk space, it waits for some.
-pub(crate) async fn recover(
-    log: Log,
-    state_dir: &Path,
-    incoming_dir: &Path,
-    peers: &Peers,
-    addresses: &[String],
-) -> Result<Recovered, RecoveryError> {
-    recover_reporting_disk_full(log, state_dir, incoming_dir, peers, addresses, &AtomicBool::default()).await
-}
-
 /// Loads the state at startup, and replaces the store if it is lost. `lacks_space` is true while this waits for disk
 /// space, so that the node can report why it hasn't started.
-pub(crate) async fn recover_reporting_disk_full(
+pub(crate) async fn recover(
     log: Log,
     state_dir: &Path,
     incoming_dir: &Path,
@@ -417,7 +405,9 @@ mod tests {
 
         let log = Log::open(&dir.path().join("log"), LogOptions::default()).expect("an empty log");
         let peers = Peers::new(Endpoint::default());
-        let error = recover(log, &state, &dir.path().join("incoming"), &peers, &[]).await.expect_err("version 99");
+        let error = recover(log, &state, &dir.path().join("incoming"), &peers, &[], &false.into())
+            .await
+            .expect_err("version 99");
         let RecoveryError::Version { source, .. } = error else { panic!("{error}") };
         assert!(matches!(source, state::CodecError::Version { found: 99, .. }));
         let store = Store::open(&state).expect("still there");

@@ -102,7 +102,7 @@ async fn send_byte_by_byte(api: &Api, route: &Route, token: Option<&str>) -> Out
     });
     let request = request(route.method.clone(), &route.url, Body::from_stream(stream::iter(chunks)));
     let request = with_headers(request, &[("content-type", route.media_type.unwrap_or("application/json"))]);
-    let (response, peak_bytes) = with_peak_bytes(api.handle(with_token(request, token))).await;
+    let (response, peak_bytes) = with_peak_bytes(api.respond(with_token(request, token))).await;
     Outcome { status: response.status(), bytes_read: bytes_read.load(Ordering::Relaxed), peak_bytes }
 }
 

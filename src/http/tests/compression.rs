@@ -67,7 +67,7 @@ async fn each_event_can_be_inflated_at_once_and_compression_is_shared_only_withi
     for (topics, shrinks) in [(["a", "a"], true), (["a", "b"], false), (["inbox:ada", "inbox:ada"], false)] {
         let url = "/sse?topic=a&topic=b&topic=inbox:ada&compress=gzip";
         let (mut body, mut inflater) =
-            (api.handle(accepting_gzip(url)).await.into_body(), write::GzDecoder::new(Vec::new()));
+            (api.respond(accepting_gzip(url)).await.into_body(), write::GzDecoder::new(Vec::new()));
         // Returns the bytes on the wire, and those of the text.
         let mut read_until = async |wanted: &str| {
             let mut bytes = 0;
@@ -96,15 +96,15 @@ async fn each_event_can_be_inflated_at_once_and_compression_is_shared_only_withi
 async fn gzip_is_used_only_with_both_the_compress_parameter_and_accept_encoding() {
     let api = Api::with_topics(&["t", "inbox:ada"]).await;
     api.post_lines("/topics/t", (0..50).map(line).collect::<String>()).await;
-    let (page, bytes) = inflate(api.handle(accepting_gzip("/topics/t/messages?compress=gzip")).await).await;
+    let (page, bytes) = inflate(api.respond(accepting_gzip("/topics/t/messages?compress=gzip")).await).await;
     assert_eq!(page, api.get("/topics/t/messages").await.text());
     assert!(bytes < page.len() / 5);
     let is_plain = |response: Response| {
         response.status() == StatusCode::OK && !response.headers().contains_key("content-encoding")
     };
-    assert!(is_plain(api.handle(accepting_gzip("/topics/inbox:ada/messages?compress=gzip")).await));
+    assert!(is_plain(api.respond(accepting_gzip("/topics/inbox:ada/messages?compress=gzip")).await));
     for path in ["/topics/t/messages?", "/topics/t/sse?", "/sse?topic=t&"] {
-        assert!(is_plain(api.handle(accepting_gzip(path)).await), "{path}");
+        assert!(is_plain(api.respond(accepting_gzip(path)).await), "{path}");
         assert!(is_plain(api.get_raw(&format!("{path}compress=gzip"), None).await), "{path}");
         assert_eq!(api.get(&format!("{path}compress=br")).await.code(), "invalid-query");
     }

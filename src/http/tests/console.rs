@@ -22,7 +22,7 @@ async fn csp(api: &Api) -> String {
 async fn the_root_serves_html_to_browsers_and_redirects_other_clients() {
     let (api, mut browser) = (Api::start().await, request(Method::GET, "/", ""));
     browser.headers_mut().insert("accept", "text/html,*/*;q=0.8".parse().expect("a value"));
-    let page = api.handle(browser).await;
+    let page = api.respond(browser).await;
     assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
     let response = api.get_raw("/", None).await;
     assert_eq!(response.status(), StatusCode::SEE_OTHER);

@@ -41,8 +41,8 @@ fn oversized_requests(method: &Method, route: &str) -> Vec<Request<Body>> {
 async fn gates(cors_origins: Vec<Origin>) -> [StartupGate; 2] {
     let hub = Some(Arc::new(mercure::hub()));
     let options = Options { loopback_only: false, cors_origins, hub, ..Options::default() };
-    let starting = StartupGate::new(&options);
-    let serving = StartupGate::new(&options);
+    let starting = StartupGate::new(&options, false);
+    let serving = StartupGate::new(&options, false);
     serving.open(Api::with(options).await);
     [starting, serving]
 }

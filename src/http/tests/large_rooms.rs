@@ -41,7 +41,7 @@ async fn streams_share_the_buffers_of_a_member_list_even_if_presence_changes_in_
     let _members = join(&api, 0..100).await;
     let read = async |query: &str| {
         let request = request(Method::GET, &format!("/sse?presence=room&wait=0s{query}"), "");
-        let mut body = api.handle(with_headers(request, &[("accept-encoding", "gzip")])).await.into_body();
+        let mut body = api.respond(with_headers(request, &[("accept-encoding", "gzip")])).await.into_body();
         let mut pieces = Vec::new();
         while let Some(frame) = body.frame().await {
             pieces.push(frame.expect("no error").into_data().expect("data"));

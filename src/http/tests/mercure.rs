@@ -52,7 +52,7 @@ impl Api {
     async fn post_update(&self, token: &str, form: &str) -> Response {
         let request = Request::post(PATH).header("content-type", "application/x-www-form-urlencoded");
         let request = request.header("authorization", format!("Bearer {token}"));
-        self.handle(request.body(form.to_owned().into()).expect("a request")).await
+        self.respond(request.body(form.to_owned().into()).expect("a request")).await
     }
 
     /// Publishes an update, and returns its id.
@@ -66,7 +66,7 @@ impl Api {
     async fn hub_stream(&self, query: &str, cookie: Option<&str>) -> Response {
         let cookie = cookie.map(|token| format!("mercureAuthorization={token}")).unwrap_or_default();
         let request = Request::get(format!("{PATH}?topic=end&{query}")).header("cookie", cookie);
-        self.handle(request.body(Body::empty()).expect("a request")).await
+        self.respond(request.body(Body::empty()).expect("a request")).await
     }
 }
 
@@ -172,7 +172,7 @@ async fn a_client_gets_an_initial_event_id_that_it_does_not_mistake_for_an_updat
         api.update("topic=t&data=before").await;
         let request = Request::get(format!("{PATH}?topic=t"));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let first = next(&mut api.handle(request.body(Body::empty()).expect("a request")).await.into_body()).await;
+        let first = next(&mut api.respond(request.body(Body::empty()).expect("a request")).await.into_body()).await;
         let id = first.lines().find_map(|line| line.strip_prefix("id: ")).expect("an id");
         assert_eq!(first.replace(id, "ID"), form, "{headers:?}");
 
@@ -330,7 +330,7 @@ async fn publishers_with_different_rights_do_not_share_idempotency_keys_or_updat
         let request = request(Method::POST, PATH, format!("topic=/{site}/1&id={id}&data={site}{id}"));
         let headers = [("content-type", "application/x-www-form-urlencoded"), ("idempotency-key", id)];
         let request = with_token(with_headers(request, &headers), Some(&token(PUBLISHERS, &format!("/{site}/{{id}}"))));
-        assert_eq!(api.handle(request).await.status(), StatusCode::OK);
+        assert_eq!(api.respond(request).await.status(), StatusCode::OK);
     };
     for (site, id) in [("shop", "2"), ("blog", "1"), ("blog", "2"), ("blog", "3"), ("blog", "3")] {
         publish(site, id).await;

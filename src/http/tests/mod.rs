@@ -96,12 +96,17 @@ impl Api {
         api
     }
 
+    /// Returns a stream as an ordinary body.
+    async fn respond(&self, request: Request<Body>) -> Response {
+        self.handle(request).await.into_response()
+    }
+
     /// Sends a request, and checks the response against the OpenAPI document.
     async fn send(&self, request: Request<Body>) -> TestResponse {
         let method = request.method().clone();
         let mut routed = Request::get(request.uri()).body(Body::empty()).expect("a request");
         self.classifier.classify(&mut routed);
-        let response = self.handle(request).await;
+        let response = self.respond(request).await;
         let (head, body) = response.into_parts();
         let streams = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"text/event"));
         let body = if streams { Bytes::new() } else { body.collect().await.expect("a body").to_bytes() };
@@ -116,7 +121,7 @@ impl Api {
 
     /// Leaves the body unread, and doesn't check the response against the OpenAPI document.
     async fn get_raw(&self, path: &str, token: Option<&str>) -> Response {
-        self.handle(with_token(request(Method::GET, path, ""), token)).await
+        self.respond(with_token(request(Method::GET, path, ""), token)).await
     }
 
     async fn delete(&self, path: &str) -> TestResponse {

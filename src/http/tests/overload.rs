@@ -65,7 +65,7 @@ async fn an_overloaded_node_sheds_new_streams_with_a_retry_delay_and_still_accep
     let retry_ms = |text: &str| text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse::<u64>().ok());
     let page = [("origin", "http://localhost:3000")];
     for path in ["/sse?topic=t", "/topics/t/sse"] {
-        let refused = api.handle(with_headers(request(Method::GET, path, ""), &page)).await;
+        let refused = api.respond(with_headers(request(Method::GET, path, ""), &page)).await;
         assert_eq!(refused.status(), StatusCode::OK, "an EventSource gives up on any other");
         assert_eq!(refused.headers()["access-control-allow-origin"], page[0].1, "and without this");
         let text = read_to_end(refused.into_body()).await;

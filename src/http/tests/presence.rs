@@ -87,7 +87,7 @@ async fn a_proxy_can_request_presence_rechecks_with_a_header() {
     let asking = |interval| {
         with_headers(request(Method::GET, "/sse?topic=room&as=ada", ""), &[("repl-presence-recheck", interval)])
     };
-    assert!(read_to_end(api.handle(asking("1s")).await.into_body()).await.contains("event: repl.move\n"));
+    assert!(read_to_end(api.respond(asking("1s")).await.into_body()).await.contains("event: repl.move\n"));
     for interval in ["50", "0s", "-1m", "9999999h", "soon"] {
         let response = api.send(asking(interval)).await;
         assert!(response.status == StatusCode::BAD_REQUEST && response.text().contains("Recheck"), "{interval}");

@@ -49,7 +49,7 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let (metrics, stop) = (app.metrics.clone(), app.stop.clone());
-        let (gate, api) = (StartupGate::new(&app.options), Api::new(app));
+        let (gate, api) = (StartupGate::new(&app.options, false), Api::new(app));
         gate.open(api.clone());
         let port = ClientPort { gate, metrics };
         let task = tokio::spawn(serve(Proxies::default(), listener, tls, port, limits, stop.clone(), stream_runtime));

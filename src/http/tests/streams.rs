@@ -15,7 +15,7 @@ async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Body {
     if let Some(id) = last_event_id {
         request.headers_mut().insert("last-event-id", id.parse().expect("a value"));
     }
-    let response = api.handle(request).await;
+    let response = api.respond(request).await;
     check_head(&response);
     let mut body = response.into_body();
     check_preamble(&next(&mut body).await);
@@ -141,7 +141,7 @@ async fn an_id_from_another_server_gets_a_gap_and_all_retained_messages() {
     for id in [&b"-1"[..], b"1", b"urn:uuid:5e94c686-2c0b-4f9b-958c-92ccc3bbb4eb", "ä".as_bytes(), b"\xff"] {
         let mut request = request(Method::GET, "/topics/t/sse?tail=5", "");
         request.headers_mut().insert("last-event-id", HeaderValue::from_bytes(id).expect("a value"));
-        let mut body = api.handle(request).await.into_body();
+        let mut body = api.respond(request).await.into_body();
         let text = read_until(&mut body, "event: repl.ready\n").await;
         // `epoch`: the id is not from this cluster's history.
         let gap = format!(r#"{{"requested":"00000000-0","firstAvailable":{first},"reason":"epoch","topics":[]}}"#);
@@ -173,7 +173,7 @@ async fn a_client_with_too_many_streams_is_told_to_reconnect_later() {
     let open_from = async |address: [u8; 4]| {
         let mut request = request(Method::GET, "/sse?topic=t", "");
         request.extensions_mut().insert(remote(address));
-        let response = api.handle(request).await;
+        let response = api.respond(request).await;
         assert_eq!(response.status(), StatusCode::OK);
         let mut body = response.into_body();
         check_preamble(&next(&mut body).await);
@@ -221,7 +221,7 @@ async fn a_stream_ends_at_the_replay_limit_and_the_next_one_resumes() {
 async fn a_head_request_gets_the_headers_of_the_stream_and_no_body() {
     let api = Api::with_topics(&["t"]).await;
     for path in ["/topics/t/sse", "/sse?topic=t"] {
-        let response = api.handle(request(Method::HEAD, path, "")).await;
+        let response = api.respond(request(Method::HEAD, path, "")).await;
         check_head(&response);
         let mut body = response.into_body();
         assert!(timeout(WAIT_TIMEOUT, body.frame()).await.expect("the stream ends in time").is_none());

@@ -189,7 +189,7 @@ async fn the_health_cluster_and_metrics_endpoints_report_the_state_of_the_node()
 #[tokio::test]
 async fn a_topic_with_slashes_is_found_if_a_proxy_has_decoded_them() {
     let api = Api::with_topics(&["a/b"]).await;
-    let send = async |request| api.handle(request).await.status();
+    let send = async |request| api.respond(request).await.status();
     assert_eq!(send(json(Method::POST, "/topics/a/b", r#"{"value":1}"#)).await, StatusCode::CREATED);
     assert_eq!(api.get("/topics/a%2Fb").await.at("/messages"), 1);
     for path in ["/topics/a/b", "/topics/a/b/messages?limit=1", "/topics/a/b/sse?after=earliest"] {
@@ -202,7 +202,7 @@ async fn a_topic_with_slashes_is_found_if_a_proxy_has_decoded_them() {
 #[tokio::test]
 async fn a_misspelt_path_does_not_create_a_topic_of_that_name() {
     let api = Api::with_topics(&["a/message"]).await;
-    let publish = async |path: &str| api.handle(json(Method::POST, path, r#"{"value":1}"#)).await;
+    let publish = async |path: &str| api.respond(json(Method::POST, path, r#"{"value":1}"#)).await;
     // A publish auto-creates a user's `inbox:` topic.
     for path in ["/topics/inbox:ada/publish", "/topics/inbox:ada/message"] {
         let refused = publish(path).await;

@@ -16,8 +16,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::frame::Frame;
-use super::server::Caller;
+use super::frame::{Frame, FrameError, PAYLOAD_BYTES_MAX};
+use super::handshake::HANDSHAKE_TIMEOUT;
+use super::link::{
+    HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT,
+};
+use super::server::{Caller, ResponseTooLarge};
 use super::*;
 use crate::domain::NodeId;
 

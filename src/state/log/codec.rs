@@ -7,7 +7,8 @@ use thiserror::Error;
 /// Bytes that this program can't read. A node that finds them in its log must stop: skipping an entry would make its
 /// state diverge.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub(crate) enum CodecError {
+#[non_exhaustive]
+pub enum CodecError {
     #[error("format version {found} is not known to this program, which reads version {expected}")]
     Version { found: u8, expected: u8 },
     #[error("no bytes")]
@@ -20,15 +21,6 @@ pub(crate) enum CodecError {
 
 pub(crate) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     append(vec![version], value)
-}
-
-/// Reads what [`encode`] has written.
-pub(crate) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
-    match bytes.split_first() {
-        Some((&found, body)) if found == version => decode_unversioned(body),
-        Some((&found, _)) => Err(CodecError::Version { found, expected: version }),
-        None => Err(CodecError::Empty),
-    }
 }
 
 /// Encodes a value without a version byte. A checkpoint's rows use this, because it stores its version only once.

@@ -107,7 +107,7 @@ pub(crate) enum Command {
     AllocateNodeId,
     /// Does nothing itself, but its entry carries a new timestamp, so that old messages expire.
     Tick,
-    /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
+    /// Records a [hash of the state](crate::state::Digest) on each node, to compare the nodes at this entry.
     RecordDigest,
     /// Raises the data format to a version, but at least to 9, which enables that version's rules.
     Upgrade(FormatVersion),

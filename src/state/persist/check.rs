@@ -1,4 +1,4 @@
-//! Checks that rows would [restore](Machine::restore) a state machine, without building it.
+//! Checks that rows would [restore](crate::state::MachineBuilder) a state machine, without building it.
 //!
 //! The rows of topics, messages and idempotency keys are each sorted by topic id, and the topic rows come first. A
 //! second cursor over the topic rows therefore allows a merge join with the other two kinds. Memory use stays bounded

@@ -102,11 +102,6 @@ impl Machine {
             + self.policies.0.changed_rows()
     }
 
-    /// Bytes of the messages that a checkpoint would write now. Evicted ones don't count.
-    pub(crate) fn changed_bytes(&self) -> u64 {
-        self.payloads.changed_bytes()
-    }
-
     /// Estimates the disk space of the rows that a checkpoint would write now.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         self.payloads.changed_bytes()

@@ -9,7 +9,6 @@
 //! A digest detects damage and bugs, but not forgery, because it covers only the CRC-32C and the length of a payload.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -88,17 +87,6 @@ pub(super) const RECENT_DIGESTS_MAX: usize = 4;
 /// The version of the digest's definition. It is hashed too, so that digests with different definitions don't match.
 const VERSION: u8 = 5;
 
-/// The digest of a node's whole state at one log entry, so that nodes can be compared while writes go on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DigestCheckpoint {
-    pub(crate) entry: LogIndex,
-    /// The position of the newest message at this entry.
-    pub(crate) position: Position,
-    pub(crate) digest: Digest,
-    /// The digest of each topic with its messages and idempotency keys, by id.
-    pub(crate) topics: Vec<(TopicId, Digest)>,
-}
-
 /// The digests of the messages that a node retains in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TopicDigest {
@@ -119,14 +107,12 @@ impl TopicDigest {
     }
 }
 
-/// The digest of the whole state at one log entry. The per-topic digests of its [`DigestCheckpoint`] are collected only
-/// on request.
+/// The digest of the whole state at one log entry. The digests of its topics are collected only on request.
 #[derive(Debug)]
 pub(crate) struct RecordedDigest {
     entry: LogIndex,
     pub(crate) position: Position,
     pub(crate) digest: Digest,
-    with_topics: OnceLock<Option<DigestCheckpoint>>,
 }
 
 pub(in crate::state) type RecentDigests = VecDeque<RecordedDigest>;
@@ -149,12 +135,7 @@ impl Machine {
         if self.recent_digests.len() == RECENT_DIGESTS_MAX {
             self.recent_digests.pop_front();
         }
-        self.recent_digests.push_back(RecordedDigest {
-            entry: self.applied,
-            position: self.position,
-            digest,
-            with_topics: OnceLock::new(),
-        });
+        self.recent_digests.push_back(RecordedDigest { entry: self.applied, position: self.position, digest });
     }
 
     /// The digest at an entry, if it is still kept.
@@ -173,24 +154,8 @@ impl Machine {
         self.topics.digests_at(entry, after, limit)
     }
 
-    /// The digests of the whole state and of each topic at an entry, if they are still kept. The first call collects
-    /// the digests of all topics, which are available only until topics have changed a million times.
-    pub(crate) fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
-        let recorded = self.recorded_digest(entry)?;
-        let list = || {
-            let topics = self.topic_digests(entry, TopicId::default(), usize::MAX)?;
-            Some(DigestCheckpoint { entry, position: recorded.position, digest: recorded.digest, topics })
-        };
-        recorded.with_topics.get_or_init(list).as_ref()
-    }
-
     pub(crate) fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
         Some(&self.topics.by_id(id)?.name)
-    }
-
-    /// Digests of the retained messages of a topic, up to a position.
-    pub(crate) fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
-        self.message_digests(id, Position::ZERO, up_to, usize::MAX)
     }
 
     /// The digests of up to `limit` retained messages of a topic, with positions after `after` and up to `up_to`.

@@ -79,22 +79,6 @@ impl<E> From<Inconsistency> for RestoreError<E> {
 }
 
 impl Machine {
-    /// Restores the state machine from all rows of the store, in key order. Without rows it is a new state machine.
-    /// Apply the log entries after [`Self::applied`] next.
-    ///
-    /// # Errors
-    /// The rows can't be read, are damaged or inconsistent, or have another version.
-    pub(crate) fn restore<E>(
-        rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
-    ) -> Result<Self, RestoreError<E>> {
-        let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
-        for row in rows {
-            let (key, value) = row.map_err(RestoreError::Read)?;
-            builder.add_row(&key, &value)?;
-        }
-        Ok(builder.finish()?)
-    }
-
     pub(crate) fn row_counts(&self) -> RowCounts {
         let MetaRow { time, topics, revocations, .. } = self.meta();
         RowCounts { time, topics, revocations, policies: self.policies.0.len() as u64 }

@@ -43,7 +43,7 @@ use crate::state::{FormatVersion, Limits, OutboxBatch, PolicyRow};
 const UNPACKED_FORMAT: u8 = 5;
 
 /// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
-/// state. [`crate::state::Machine::restore`] ignores these rows.
+/// state. A [`crate::state::MachineBuilder`] ignores these rows.
 pub(crate) const RESERVED_CONSENSUS: u8 = 0x10;
 
 const META: u8 = 0x01;
@@ -99,11 +99,6 @@ impl PackedRowDeletion {
         };
         RowChange::DeleteRange { keys: key(0).encode()..=key(last).encode(), keep_last }
     }
-}
-
-/// The key range in which to look for a message. If the message is stored, it is in the last row of this range.
-pub(crate) fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
-    RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
 }
 
 /// The key that a row would have if it began with this message.

@@ -119,11 +119,6 @@ impl Machine {
         self.topics.get(name).is_some_and(|topic| topic.was_evicted_by_newer_messages(created_at, self.time))
     }
 
-    /// The name of a topic or of a tombstone, borrowed from the state.
-    pub(crate) fn topic_or_tombstone_name(&self, name: &TopicName) -> Option<&TopicName> {
-        self.topics.get(name).map(|topic| &topic.name).or_else(|| Some(&self.tombstones.get(name)?.name))
-    }
-
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
         // Start with what the client has missed in deleted topics of the same name.
         let Gap { deleted, missed } = topic.predecessor_positions().gap(cursor);

@@ -15,8 +15,7 @@ use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MessageSource {
     Memory(Arc<Message>),
-    /// The message is in the store, in the last row of the key range that [`crate::state::persist::rows::message_row`]
-    /// returns.
+    /// The message is in the store, in the last row of its topic that begins at or before its position.
     Stored {
         topic: TopicId,
         name: TopicName,

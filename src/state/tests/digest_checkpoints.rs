@@ -2,14 +2,15 @@
 
 use proptest::prelude::*;
 
+use super::inspection::DigestCheckpoint;
 use super::properties::entry;
 use super::replica::Replica;
 use super::{entry_at, name};
 use crate::domain::{
     DefaultSettings, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName,
 };
+use crate::state::TopicId;
 use crate::state::log::Command;
-use crate::state::{DigestCheckpoint, TopicId};
 
 fn publish(topic: &str, value: &str, key: Option<&str>) -> Command {
     let key = key.map(|key| IdempotencyKey::parse(key).expect("a key"));
@@ -25,7 +26,7 @@ fn replica(commands: &[Command]) -> Replica {
     replica
 }
 
-fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
+fn checkpoint(replica: &Replica) -> DigestCheckpoint {
     replica.machine.digest_checkpoint(replica.machine.applied()).expect("the last entry takes a digest checkpoint")
 }
 
@@ -40,7 +41,7 @@ fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>
     commands[at] = other;
     let two = replica(&commands);
     assert_ne!(checkpoint(&one).digest, checkpoint(&two).digest);
-    let topics = checkpoint(&one).topics.iter().zip(&checkpoint(&two).topics);
+    let topics = checkpoint(&one).topics.into_iter().zip(checkpoint(&two).topics);
     let Some((topic, _)) = topics.into_iter().find(|(one, two)| one != two) else { return (None, None) };
     let up_to = checkpoint(&one).position;
     let [digest, other] = [&one, &two].map(|replica| replica.machine.messages_up_to(topic.0, up_to));

@@ -3,6 +3,7 @@
 mod check;
 mod digest_checkpoints;
 mod fuzz;
+mod inspection;
 mod places;
 mod properties;
 mod replica;

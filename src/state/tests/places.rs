@@ -5,7 +5,8 @@ use super::replica::Replica;
 use super::{entry_at, name};
 use crate::domain::{DefaultSettings, JsonText, LogIndex, MemberData, NodeId, SettingsChange, TopicName, UserId};
 use crate::state::log::Command;
-use crate::state::{Limits, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, Machine, MemberLimit, PresenceEntry};
+use crate::state::presence::MEMBERSHIPS_PER_USER_MAX;
+use crate::state::{Limits, MEMBERS_PER_TOPIC_MAX, Machine, MemberLimit, PresenceEntry};
 
 fn user(id: &str) -> UserId {
     UserId::parse(id).expect("a user")

@@ -16,10 +16,11 @@ use crate::domain::{
     TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy, UserId, WriterSeq,
 };
 use crate::state::log::{Command, Entry, Reply};
+use crate::state::presence::MEMBERSHIPS_PER_USER_MAX;
+use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 use crate::state::{
-    BatchItem, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Limits, MEMBERS_PER_TOPIC_MAX,
-    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket,
-    WantedMessages,
+    BatchItem, DedupWindow, Event, HistoryRange, Limits, MEMBERS_PER_TOPIC_MAX, Machine, Missed, Page, PageLimit,
+    PresenceEntry, PresentUser, Quotas, Ticket, WantedMessages,
 };
 
 /// An event in the life of a node.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::inspection::message_row;
 use crate::domain::{LogIndex, Message};
 use crate::state::log::{Entry, Outcome};
 use crate::state::persist::rows::{self, RowChange, RowKey, TopicRow};
@@ -139,7 +140,7 @@ impl Replica {
         match source {
             MessageSource::Memory(message) => Arc::clone(message),
             MessageSource::Stored { topic, name, position } => {
-                let row = self.rows.range(rows::message_row(*topic, *position)).next_back();
+                let row = self.rows.range(message_row(*topic, *position)).next_back();
                 let (key, value) = row.expect("a retained message is in the store");
                 let messages = rows::decode_messages(name, key, value).expect("a row of messages");
                 let found = messages.into_iter().find(|message| message.position == *position);

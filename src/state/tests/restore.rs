@@ -145,7 +145,7 @@ fn rows_of_the_previous_version_can_be_read() {
     let restored = restore(rows).expect("rows of a supported version");
     let [restored, expected] = [restored, expected].map(|mut machine| {
         machine.record_digest();
-        machine.digest_checkpoint(machine.applied()).cloned().expect("just taken")
+        machine.digest_checkpoint(machine.applied()).expect("just taken")
     });
     assert_eq!(restored, expected);
 }

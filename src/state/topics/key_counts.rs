@@ -23,10 +23,6 @@ impl KeyCounts {
         }
     }
 
-    pub(in crate::state) fn total(&self) -> u64 {
-        self.total
-    }
-
     /// The topic with the most keys, if the total number of keys exceeds `total_max`.
     pub(in crate::state) fn topic_to_evict_key_from(&self, total_max: u64) -> Option<TopicId> {
         if self.total <= total_max {

@@ -150,14 +150,6 @@ impl Trailer {
     }
 }
 
-/// Reads and verifies a whole exported file. Does blocking I/O.
-///
-/// # Errors
-/// [`StoreError::BadExport`], [`StoreError::Version`], [`StoreError::Io`].
-pub(crate) fn verify_export(file: &Path) -> Result<(), StoreError> {
-    exported_rows(file)?.try_for_each(|row| row.map(drop))
-}
-
 /// The rows of an exported file, sorted by key. Reads one block at a time. If no item is an error, the whole file is
 /// valid.
 pub(crate) fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, StoreError>>, StoreError> {
@@ -427,7 +419,7 @@ mod tests {
                     *crc = block.crc(rest.get(..length).unwrap_or_default()).to_le_bytes();
                 }
                 fs::write(&path, bytes).expect("written");
-                let _ = verify_export(&path);
+                let _ = exported_rows(&path).and_then(|mut rows| rows.try_for_each(|row| row.map(drop)));
             }
         });
     }

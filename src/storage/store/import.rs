@@ -151,9 +151,6 @@ impl Stager<'_> {
 
 /// Verifies an exported file, and returns the disk space that importing it needs. The result includes the part of the
 /// file that the import can't free as it reads.
-///
-/// # Errors
-/// As [`verify_export`](super::verify_export).
 pub(crate) fn disk_bytes_for_import(file: &Path) -> Result<u64, StoreError> {
     let reader = Reader::open(file)?;
     let bytes = database::NEW_DATABASE_BYTES + reader.unfreed_bytes()?;

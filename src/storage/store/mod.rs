@@ -73,7 +73,7 @@ use crate::state::rows::PackedKey;
 
 pub use self::error::StoreError;
 pub use self::export::Export;
-pub(crate) use self::export::{exported_rows, verify_export};
+pub(crate) use self::export::exported_rows;
 pub(crate) use self::frozen::{FrozenRows, VirtualExport};
 pub(crate) use self::import::{Import, ResumableImport, Staging, disk_bytes_for_import};
 pub(crate) use self::import_journal::ImportJournal;

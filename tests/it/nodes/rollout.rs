@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
 use serde_json::json;
 
 use crate::support::cluster::{Cluster, ClusterView, FsyncFaults, Node, STABLE_LEADER, wait_until};

@@ -40,6 +40,7 @@ fn the_settings_page_is_up_to_date() {
         let default = match setting.fallback {
             Fallback::Value(value) => format!("Default: `{value}`"),
             Fallback::Unset(what) => format!("Default: {what}"),
+            other => panic!("an unknown default: {other:?}"),
         };
         let bounds = bounds(setting).map(|bounds| format!(". Range: {bounds}")).unwrap_or_default();
         let line = format!("- **`{}`** {} {default}{bounds}.", setting.flag(), setting.help.trim());
@@ -78,6 +79,7 @@ fn help_explains_every_setting() {
             Kind::Switch => format!("{} [<BOOL>]", setting.flag()),
             Kind::One(value) => format!("{} <{value}>", setting.flag()),
             Kind::Many(value) => format!("{} <{value}…>", setting.flag()),
+            other => panic!("an unknown kind: {other:?}"),
         };
         if setting.group == Setting::HIDDEN {
             assert!(!help.contains(&flag), "{flag} is for tests and experts");
@@ -85,7 +87,9 @@ fn help_explains_every_setting() {
         }
         let heading = if setting.group == group { String::new() } else { format!("{}: ", setting.group) };
         group = setting.group;
-        let (Fallback::Value(default) | Fallback::Unset(default)) = setting.fallback;
+        let (Fallback::Value(default) | Fallback::Unset(default)) = setting.fallback else {
+            panic!("{flag} has an unknown default")
+        };
         let bounds = bounds(setting).map(|bounds| format!(" [{bounds}]")).unwrap_or_default();
         let (text, variable) = (setting.help.trim(), setting.variable());
         let entry = format!("{heading}{flag} {text} [env: {variable}] [default: {default}]{bounds}");
