@@ -8,7 +8,6 @@ use crate::domain::NodeId;
 pub(crate) const MISSING_MESSAGES: &str = "repl-missing-messages";
 
 /// The HTTP header of a backup response that says whether the node had caught up with a leader: `true` or `false`.
-/// Older nodes don't send it.
 pub(crate) const RECENT: &str = "repl-recent";
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -75,7 +74,7 @@ pub(crate) struct WebhookBody {
     pub(crate) delivered: u64,
     pub(crate) last_answer: Option<AnswerBody>,
     pub(crate) stuck: Option<StuckBody>,
-    /// The cursor after which a new leader would resume delivery. Absent in 0.3.0.
+    /// The cursor after which a new leader would resume delivery, once one is saved.
     pub(crate) saved: Option<String>,
 }
 

@@ -73,9 +73,8 @@ pub(crate) struct VerdictBody {
     pub(crate) cause: String,
     /// The outcome and the evidence, as human-readable text. Its wording may change.
     pub(crate) text: String,
-    /// The verdict, divided into parts for display. Absent in releases before 0.5.0.
-    #[schema(nullable = false)]
-    pub(crate) explanation: Option<Explanation>,
+    /// The verdict, divided into parts for display.
+    pub(crate) explanation: Explanation,
 }
 
 /// A verdict as `repl user` and the console show it. Its wording may change.

@@ -53,7 +53,9 @@ pub(super) mod tests {
             })
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
-        let cluster = json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "nodes": nodes });
+        let format = json!({ "version": 11, "oldestRelease": "0.4.0" });
+        let cluster =
+            json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "format": format, "nodes": nodes });
         let cluster = from_value(cluster).expect("a cluster");
         ClusterBody { health: Some(report(&cluster)), ..cluster }
     }

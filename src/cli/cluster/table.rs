@@ -50,10 +50,8 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 
 fn summary(cluster: &ClusterBody) -> String {
     let mut lines = vec![health::headline(cluster)];
-    if let Some(format) = &cluster.format
-        && format.is_outdated()
-    {
-        lines.push(format.to_string());
+    if cluster.format.is_outdated() {
+        lines.push(cluster.format.to_string());
     }
     lines.extend(health::lines(cluster));
     if cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down) {

@@ -70,12 +70,11 @@ fn describe(report: UserReport) -> String {
 
 /// Formats a verdict. Scripts read it from the last line, so it spans several lines only on a terminal.
 fn explain(verdict: VerdictBody) -> String {
-    match verdict.explanation {
-        Some(Explanation { headline, fix, evidence }) if io::stdout().is_terminal() => {
-            format!("{}\nFix: {}\nEvidence: {}\n", single_line(&headline), single_line(&fix), single_line(&evidence))
-        }
-        _ => single_line(&verdict.text) + "\n",
+    if !io::stdout().is_terminal() {
+        return single_line(&verdict.text) + "\n";
     }
+    let Explanation { headline, fix, evidence } = &verdict.explanation;
+    format!("{}\nFix: {}\nEvidence: {}\n", single_line(headline), single_line(fix), single_line(evidence))
 }
 
 fn timeline(history: Vec<UserRecord>) -> String {

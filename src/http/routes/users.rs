@@ -118,7 +118,7 @@ impl From<Verdict> for VerdictBody {
             outcome: outcome.to_owned(),
             cause: verdict.cause.as_str().to_owned(),
             text: verdict.to_string(),
-            explanation: Some(explanation),
+            explanation,
         }
     }
 }
