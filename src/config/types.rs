@@ -123,7 +123,8 @@ impl ParseValue for Size {
         if text.contains('.') || Self::ambiguity(text).is_some() {
             return None;
         }
-        text.parse().ok().map(|ByteSize(bytes)| Self(bytes))
+        // Web pages put a no-break space before the unit.
+        text.replace(char::is_whitespace, " ").parse().ok().map(|ByteSize(bytes)| Self(bytes))
     }
 
     fn ambiguity(text: &str) -> Option<&'static str> {
@@ -194,6 +195,7 @@ mod tests {
         assert_eq!(bytes("1B"), Some(1));
         assert_eq!(bytes("64KiB"), Some(65_536));
         assert_eq!(bytes("64 kib"), Some(65_536));
+        assert_eq!(bytes("64\u{a0}KiB"), Some(65_536));
         assert_eq!(bytes("64KB"), Some(64_000));
         assert_eq!(bytes("16MiB"), Some(16_777_216));
         assert_eq!(bytes("1GB"), Some(1_000_000_000));
