@@ -38,7 +38,7 @@ def kill_after_three_lines(node, topic, keys="numbered"):
             job.kill()
 
 
-def test_a_job_of_0_2_0_that_resumes_is_told_to_append_and_then_repeats_nothing(client, node, topic, caplog):
+def test_a_job_that_resumes_is_told_to_append_and_then_repeats_nothing(client, node, topic, caplog):
     kill_after_three_lines(node, topic)
     assert client.pipe(topic, [4, 5]).reason == "lost"
     assert client.pipe(topic, [1, 5], append=True) == PipeResult(stopped=False)
@@ -75,14 +75,14 @@ def test_a_writer_counts_its_messages_with_each_part_and_the_final_one(client, n
     assert node.values(topic)[8:] == ["another writer's"]
 
 
-def test_an_empty_answer_is_whole_as_in_0_2_0(client, node, topic, caplog):
+def test_an_empty_answer_is_whole(client, node, topic, caplog):
     assert not client.pipe(topic, []).stopped
     assert node.outcome(topic) == ([], None)
     [warning] = caplog.messages
     assert "is empty" in warning
 
 
-def test_the_other_branch_of_a_tee_is_read_to_its_end_as_in_0_2_0(client, node, topic):
+def test_the_other_branch_of_a_tee_is_read_to_its_end(client, node, topic):
     node.request("POST", f"/topics/{topic}", {"value": None, "end": True})
     shown, stored = itertools.tee(n for n in range(5_000))
     assert client.pipe(topic, shown).stopped

@@ -69,7 +69,7 @@ SHARED = {
 
 
 @pytest.mark.parametrize("shared", SHARED)
-def test_40_calls_at_once_take_two_round_trips_as_a_program_of_0_2_0_needs(node, topic, shared):
+def test_40_calls_at_once_take_two_round_trips(node, topic, shared):
     """A request that begins after a response to round trip n is of round trip n + 1."""
     answered, trips = 0, []
 

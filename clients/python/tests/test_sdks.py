@@ -140,7 +140,7 @@ def test_a_helper_has_its_final_message_and_the_topic_every_event_of_the_provide
     assert [(each.get("type"), each["value"]) for each in node.messages(topic)[:-1]] == expected
 
 
-def test_the_final_message_follows_a_text_stream_as_in_0_2_0_also_if_its_first_text_was_read(run, node, topic):
+def test_the_final_message_follows_a_text_stream_also_if_its_first_text_was_read(run, node, topic):
     async def program(client, sdk, opened):
         stream = await opened(CALLS["messages"](sdk).stream())
         texts = stream.text_stream
@@ -167,7 +167,7 @@ def stop_button(node, provider, topic):
 
 
 @pytest.mark.usefixtures("stop_button")
-def test_the_stream_behind_a_stopped_text_stream_is_read_to_its_end_as_in_0_2_0(run, provider, topic):
+def test_the_stream_behind_a_stopped_text_stream_is_read_to_its_end(run, provider, topic):
     async def program(client, sdk, opened):
         stream = await opened(CALLS["messages"](sdk, "slow").stream())
         assert (await done(client.pipe(topic, stream.text_stream))).stopped
