@@ -79,7 +79,7 @@ test-machine: $(if $(PROGRAM),,build) $(if $(OLD_PROGRAM),,old-build) ## Run the
 # Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-chaos or test-balance, which need idle cores.
 TIMES ?= 3
 
-repeat: STEPS = $(filter-out old-build test-doc $(RELEASED_TESTS),$(TESTS))
+repeat: STEPS = $(filter-out old-build old-clients test-doc $(RELEASED_TESTS),$(TESTS))
 repeat: ## Run each suite three times on busy cores, and count failures by test (STEPS="…" and TIMES=… choose)
 	@tests/verify/repeat "$(TIMES)" $(STEPS)
 
@@ -157,7 +157,7 @@ scaling: ## Grow a cluster from 3 nodes to 30 and back under load, and show what
 		$(if $(PROGRAM),$(SELECTED_TEST),$(RELEASE_TEST)) --test it -- --include-ignored --nocapture scaling::a_cluster_grows
 
 upgrade: export REPL_CHAOS_SEED = $(SEED)
-upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
+upgrade: test-upgrade ## Upgrade a cluster from the last release under load, roll it back, and check every guarantee
 
 simulate: ## Simulate a cluster under faults with 100 seeds, 60 seconds each
 	REPL_SIMULATION_SEEDS=$${REPL_SIMULATION_SEEDS:-100} REPL_SIMULATION_SECONDS=60 $(SELECTED_TEST) --lib -- --include-ignored simulated_clusters

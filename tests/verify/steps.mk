@@ -4,8 +4,8 @@
 QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python
 CRATE_CHECKS := check-lints check-docs
 CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
-CORE_TESTS := test-it test-client old-build test-python test-browser test-guides test-durability test-upgrade test-mercure \
-	test-crashes test-leaks test-openapi test-unit test-h2spec
+CORE_TESTS := test-it test-client old-build old-clients test-python test-browser test-guides test-durability test-upgrade \
+	test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
 TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
@@ -91,6 +91,9 @@ build:
 old-build: build
 	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
+old-clients: setup
+	$(STEP) tests/released/clients/build $(FROM) $(TARGET)/upgrade-clients
+
 test-unit: build
 	$(STEP) env $(SEEDS) $(TIMED_TEST) --lib -- $(BROKER_TESTS) $(ARGS)
 
@@ -119,8 +122,8 @@ test-leaks: build
 test-bench: setup build
 	$(STEP) $(TIMED_TEST) --bin repl-bench --test smoke --no-fail-fast -- --include-ignored $(ARGS)
 
-test-upgrade: old-build
-	$(STEP) env REPL_UPGRADE_FROM=$(abspath $(TARGET))/upgrade/debug/repl \
+test-upgrade: old-build old-clients
+	$(STEP) env REPL_UPGRADE_FROM=$(abspath $(TARGET))/upgrade/debug/repl REPL_UPGRADE_CLIENTS=$(abspath $(TARGET))/upgrade-clients \
 		$(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),rolling_upgrade)
 
 test-containers: setup old-build

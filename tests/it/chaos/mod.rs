@@ -11,6 +11,7 @@
 //! | The main workload | [load], [publisher], [subscribers], [topics] |
 //! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [late_commands], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
 //! | Checks | [violation] lists them all. [checker], [delivery], [pattern_reader], [stalls], [quiescence], [logs] |
+//! | Rolling upgrades | [upgrade], [released_clients] |
 //! | Tests of the checks | [checker_tests], [injected_bugs] |
 //! | Support | [client], [event_source], [context], [recorder], [worker] |
 //!
@@ -54,6 +55,7 @@ mod presence;
 mod publisher;
 mod quiescence;
 mod recorder;
+mod released_clients;
 mod revocations;
 mod run;
 mod runner;
@@ -78,7 +80,6 @@ use self::runner::{Plan, run_all};
 #[test]
 #[ignore = "slow, and needs root and PostgreSQL"]
 fn a_cluster_keeps_its_guarantees_under_faults() {
-    let program = env::var_os("REPL_CHAOS_PROGRAM").map_or_else(this_build, PathBuf::from);
     let seed = numbers("REPL_CHAOS_SEED").pop().unwrap_or(1);
     let plan = match (numbers("REPL_CHAOS_WORLDS"), numbers("REPL_CHAOS_SEARCH").pop()) {
         (chosen, _) if !chosen.is_empty() => Plan::Seeds(chosen),
@@ -86,9 +87,13 @@ fn a_cluster_keeps_its_guarantees_under_faults() {
         (_, None) => Plan::Fixed,
     };
 
-    let report = run_all(&plan, &program);
+    let report = run_all(&plan, &program_under_test());
     print_progress(&report.summary);
     assert!(report.failures.is_empty(), "\n{}", report.failures.join("\n"));
+}
+
+fn program_under_test() -> PathBuf {
+    env::var_os("REPL_CHAOS_PROGRAM").map_or_else(this_build, PathBuf::from)
 }
 
 fn this_build() -> PathBuf {

@@ -48,15 +48,14 @@ pub(super) struct Users {
 }
 
 impl Users {
-    pub(super) async fn start(mut client: WorkloadClient, testbed: &Testbed, residents_stay: bool) -> Self {
+    pub(super) async fn start(mut client: WorkloadClient, testbed: &Testbed) -> Self {
         topics::create(&mut client, LOG, None).await;
         for room in ROOMS {
             let create = json!({ "name": room, "presence": true, "presenceLog": LOG });
             client.retry_until_status(&Request::post("/topics", &create), &[200, 201]).await;
         }
 
-        let count = if residents_stay { RESIDENTS } else { 0 };
-        let residents: BTreeSet<String> = (0..count).map(|number| format!("resident-{number}")).collect();
+        let residents: BTreeSet<String> = (0..RESIDENTS).map(|number| format!("resident-{number}")).collect();
         let pages = residents.iter().map(|user| open_page(client.fork(), user)).collect();
         close_tabs(&mut client, testbed).await;
         wait_for_users(testbed, "all residents are members", |users| users.is_superset(&residents)).await;

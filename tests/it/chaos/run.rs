@@ -109,9 +109,7 @@ impl Run {
             others.push(("a guest gets a ticket", limits::fill(client.fork(), testbed).await));
         }
         if scenario.has(Feature::Presence) {
-            // In old releases, users lose their presence when their node stops, so that isn't checked.
-            let residents_stay = !scenario.has_old_release;
-            users = Some(Users::start(client.fork(), testbed, residents_stay).await);
+            users = Some(Users::start(client.fork(), testbed).await);
         }
         if let Some(postgres) = &testbed.postgres {
             application = Some(Application::start(client.fork(), postgres).await);

@@ -55,8 +55,6 @@ pub(super) struct Scenario {
     pub(super) ephemerals: bool,
     /// Whether members, tickets, revocations and subscriptions have [tiny limits](limits).
     pub(super) tiny_limits: bool,
-    /// Whether nodes of a release before 0.4.0 take part, which can't meet all invariants. Only upgrades set this.
-    pub(super) has_old_release: bool,
     /// The grace period of presence.
     pub(super) grace: Duration,
     /// The size of each node's own disk. With `None`, the nodes use the machine's disk.
@@ -207,7 +205,6 @@ impl Scenario {
             competing_writers: false,
             ephemerals: false,
             tiny_limits,
-            has_old_release: false,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
             features,
@@ -268,7 +265,6 @@ impl Scenario {
             competing_writers: false,
             ephemerals: false,
             tiny_limits: false,
-            has_old_release: false,
             grace: Duration::from_millis(100),
             disk_bytes: None,
             features: BTreeSet::new(),

@@ -51,12 +51,7 @@ pub(super) struct Testbed {
 
 impl Testbed {
     /// Prepares everything but the nodes.
-    pub(super) async fn new(mut scenario: Scenario, program: &Path) -> Self {
-        // Older releases lack these settings.
-        scenario.erase_within = scenario.erase_within.filter(|_| has_flag(program, "--erase-within"));
-        scenario.ephemerals = scenario.ephemerals && has_flag(program, "--ephemeral");
-        scenario.tiny_limits = scenario.tiny_limits && has_flag(program, "--max-members");
-
+    pub(super) async fn new(scenario: Scenario, program: &Path) -> Self {
         let mut cluster = Cluster::without_nodes(&[]);
         let recorder = Recorder::default();
         let progress = ProgressTracker::default();
@@ -281,10 +276,4 @@ fn roots(pem: &str) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")).expect("a certificate");
     Arc::new(roots)
-}
-
-/// Whether a build of `repl` knows a flag.
-fn has_flag(program: &Path, flag: &str) -> bool {
-    let help = std::process::Command::new(program).arg("--help").output().expect("it starts");
-    String::from_utf8_lossy(&help.stdout).contains(flag)
 }

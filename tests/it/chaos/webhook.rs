@@ -181,8 +181,7 @@ impl Webhook {
         let gaps = || acknowledged(&deliveries).filter_map(|delivery| delivery.body.gap.as_ref());
         let has_missed = gaps().flat_map(|gap| &gap.topics).any(|topic| !topic.starts_with("deleted:"));
         self.recorder.cover_if(has_missed, CoveragePoint::WebhookGap);
-        // Old releases don't have this finding.
-        if !scenario.has_old_release && has_gap_from_surviving_sender(&deliveries) && !findings.contains(WEBHOOK_LOSS) {
+        if has_gap_from_surviving_sender(&deliveries) && !findings.contains(WEBHOOK_LOSS) {
             self.recorder.report(Violation::UnreportedWebhookLoss);
         }
 
