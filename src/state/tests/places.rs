@@ -89,6 +89,9 @@ fn in_an_older_data_format_joins_at_the_member_limit_are_rejected_instead_of_evi
     apply(&mut machine, [Command::JoinMissingTopics { node: NodeId::new(1), joined }]);
     apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
     assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));
+
+    apply(&mut machine, [join(1, [entry(TopicName::hub(), "b/0")])]);
+    assert_eq!(machine.member_count(), 3);
 }
 
 fn crowd(topic: &str, numbers: std::ops::Range<usize>) -> Command {
