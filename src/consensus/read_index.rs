@@ -26,11 +26,11 @@ mod tests {
     use tokio::sync::mpsc;
     use tokio::time::timeout;
 
-    use super::super::testing::{TEST_TIMEOUT, endpoint, start_first_node};
     use super::super::transport::call::Body;
     use super::super::transport::wire::{Append, RaftCall, RequestPreVote, RequestVote, Timestamped};
     use super::super::{ClusterNode, Timing};
     use super::*;
+    use crate::consensus::testing::{TEST_TIMEOUT, endpoint, start_first_node};
     use crate::rpc::{Channel, Connection, Request};
     use crate::state::Command;
 

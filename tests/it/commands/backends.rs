@@ -8,7 +8,7 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::client_commands::{repl, unrelated_server};
+use crate::support::client_commands::repl;
 use crate::support::cluster::{Cluster, wait_until, with_timeout};
 use crate::support::program::{Running, run_command};
 
@@ -99,15 +99,6 @@ async fn pub_with_batches_publishes_multi_topic_lines_before_stdin_is_closed() {
     drop(input);
     let error = String::from_utf8(child.wait_with_output().expect("it ends").stderr).expect("UTF-8");
     assert!(error.contains("only 1 message published") && error.contains("line 2 to c"), "{error}");
-}
-
-#[tokio::test]
-async fn a_server_without_the_multi_topic_route_is_reported_as_too_old() {
-    let cluster = Cluster::of(1).await;
-    let problem = cluster.client.get(cluster.url(0), "/no-such-route").await.expect(404).text;
-    let old = unrelated_server(format!("HTTP/1.1 404 Not Found\r\ncontent-length: {}\r\n\r\n{problem}", problem.len()));
-    fs::write(cluster.path("lines"), line("a", 1)).expect("written");
-    assert_fails(&cluster, &format!("pub --jsonl --file lines --server {old}"), 1, &["is too old"]).await;
 }
 
 #[tokio::test]

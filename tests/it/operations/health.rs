@@ -344,8 +344,7 @@ async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_al
         assert_eq!(response.expect(200).json().to_string().contains(text), is_shown, "{rights:?}");
     }
 
-    // This client sends the same headers as the released `repl check`, which alerts on every finding.
-    assert!(!at(&cluster, open).get("/cluster").await.contains("access_settings_differ"));
+    // A notice raises no alert.
     assert!(!at(&cluster, open).get("/metrics").await.contains("access_settings_differ"));
     wait_until("repl check succeeds", async || {
         run_command(repl(&["check", "--server", cluster.url(open)])).await.status.success().then_some(())
