@@ -130,8 +130,8 @@ catalogue! {
     /// Presence is turned off for the topic.
     /// Turn it on: `PATCH /topics/{topic}` with `{"presence": true}`.
     PresenceOff: CONFLICT, "presence-off", "The topic has no presence";
-    /// The request uses a feature whose data format the cluster hasn't begun. Upgrade the nodes listed in the response's
-    /// `nodes` field, or start them if they are down. Then run `repl cluster upgrade-format`, and try again.
+    /// The request uses a feature whose data format hasn't begun in the cluster.
+    /// Upgrade or start the nodes that `nodes` lists. Then run `repl cluster upgrade-format`, and try again.
     NotUpgraded: CONFLICT, "not-upgraded", "Not all nodes run this version";
     /// You tried to remove the cluster's only voter (a node that takes part in leader elections).
     /// Add another node first, then remove this one.

@@ -15,7 +15,7 @@ pub(super) fn may_be_webkit_fetch(headers: &HeaderMap) -> bool {
     let engine = text(USER_AGENT).split_once("AppleWebKit/");
     let is_webkit = engine.is_some_and(|(_, version)| !version.starts_with("537.36"));
 
-    // The TypeScript client and the console number their `XMLHttpRequest`s in this header.
+    // The TypeScript client numbers its `XMLHttpRequest`s in this header.
     let is_own_xhr = text(CONTENT_LANGUAGE).starts_with("x-");
     is_webkit && !is_own_xhr
 }
