@@ -83,17 +83,31 @@ impl ParseValue for Duration {
 
     fn parse(text: &str) -> Option<Self> {
         // A bare zero needs a unit too, since it often stands for "no limit" or "the beginning".
-        if text == "0" || Self::ambiguity(text).is_some() {
+        if text == "0" || has_split_number(text) || Self::ambiguity(text).is_some() {
             return None;
         }
-        // Durations are added to timestamps, which count milliseconds.
-        humantime::parse_duration(text).ok().filter(|time| u64::try_from(time.as_millis()).is_ok())
+        // Durations are added to timestamps, which count whole milliseconds.
+        let is_millis = |time: &Duration| u64::try_from(time.as_millis()).map(Duration::from_millis) == Ok(*time);
+        humantime::parse_duration(text).ok().filter(is_millis)
     }
 
     fn ambiguity(text: &str) -> Option<&'static str> {
-        let mut units = text.split(|letter: char| !letter.is_alphabetic());
-        units.any(|unit| unit == "M").then_some("M could mean minutes (as in 1m) or months (as in 30d)")
+        text.split(|letter: char| !letter.is_alphabetic()).find_map(|unit| match unit {
+            "M" => Some("M could mean minutes (as in 1m) or months (as in 30d)"),
+            _ if unit.starts_with("month") || unit.starts_with('y') => {
+                Some("months and years differ in length, so use days (as in 30d)")
+            }
+            _ => None,
+        })
     }
+}
+
+/// Whether a dot or a space is within a number. `86.400s` could have a fraction or a thousands separator, and `1 30m`
+/// may lack a unit.
+fn has_split_number(text: &str) -> bool {
+    let is_digit = |character: char| character.is_ascii_digit();
+    let words: Vec<_> = text.split_whitespace().collect();
+    text.contains('.') || words.array_windows().any(|[one, next]| one.ends_with(is_digit) && next.starts_with(is_digit))
 }
 
 /// A number of bytes.
@@ -119,12 +133,13 @@ impl ParseValue for Size {
     const EXPECTED: &str = "a number of bytes, such as 65536, 64KiB, 16MiB or 1GB";
 
     fn parse(text: &str) -> Option<Self> {
-        // A dot may separate thousands: `65.536` must not become 65 bytes.
-        if text.contains('.') || Self::ambiguity(text).is_some() {
+        if has_split_number(text) || Self::ambiguity(text).is_some() {
             return None;
         }
         // Web pages put a no-break space before the unit.
-        text.replace(char::is_whitespace, " ").parse().ok().map(|ByteSize(bytes)| Self(bytes))
+        let ByteSize(bytes) = text.replace(char::is_whitespace, " ").parse().ok()?;
+        // The library turns a size that is too large into the maximum.
+        (bytes < u64::MAX || text.parse() == Ok(bytes)).then_some(Self(bytes))
     }
 
     fn ambiguity(text: &str) -> Option<&'static str> {
@@ -182,8 +197,23 @@ mod tests {
         assert_eq!(ms("10m"), Some(600_000));
         assert_eq!(ms("24h"), Some(86_400_000));
         assert_eq!(ms("1h30m"), Some(5_400_000));
+        assert_eq!(ms("1h 30m"), Some(5_400_000));
         assert_eq!(ms("7d"), Some(604_800_000));
-        for text in ["", "0", "15", "s", "-1s", "1,5s", "10m5", "1MB", "18446744073709551615s", "1sä"] {
+        for text in [
+            "",
+            "0",
+            "15",
+            "s",
+            "-1s",
+            "1,5s",
+            "86.400s",
+            "1 30m",
+            "5us",
+            "10m5",
+            "1MB",
+            "18446744073709551615s",
+            "1sä",
+        ] {
             assert_eq!(duration(text), Err(format!("is not {}", Duration::EXPECTED)), "{text}");
         }
     }
@@ -192,6 +222,7 @@ mod tests {
     fn a_size_is_a_whole_number_with_an_optional_unit() {
         let bytes = |text: &str| Size::parse(text).map(Size::bytes);
         assert_eq!(bytes("65536"), Some(65_536));
+        assert_eq!(bytes("18446744073709551615"), Some(u64::MAX));
         assert_eq!(bytes("1B"), Some(1));
         assert_eq!(bytes("64KiB"), Some(65_536));
         assert_eq!(bytes("64 kib"), Some(65_536));
@@ -199,7 +230,7 @@ mod tests {
         assert_eq!(bytes("64KB"), Some(64_000));
         assert_eq!(bytes("16MiB"), Some(16_777_216));
         assert_eq!(bytes("1GB"), Some(1_000_000_000));
-        for text in ["", "B", "-1", "65.536", "1.5MiB", "1TiB?", "large", "٣KiB"] {
+        for text in ["", "B", "-1", "65.536", "1.5MiB", "1TiB?", "large", "18446744073709551615KiB", "٣KiB"] {
             assert_eq!(size(text), Err(format!("is not {}", Size::EXPECTED)), "{text}");
         }
     }
@@ -208,6 +239,9 @@ mod tests {
     fn an_ambiguous_unit_is_refused_with_its_meanings() {
         for text in ["1M", "1 M", "1h30M", "1M30s"] {
             assert!(duration(text).expect_err(text).contains("minutes (as in 1m) or months"), "{text}");
+        }
+        for text in ["1month", "2 years", "1y"] {
+            assert!(duration(text).expect_err(text).contains("use days"), "{text}");
         }
         for text in ["64K", "64 k", "1M", "1m", "2G "] {
             assert!(size(text).expect_err(text).contains("1000 (as in KB or MB) or of 1024"), "{text}");
