@@ -34,6 +34,8 @@ pub(crate) enum TextError {
     Utf16,
     #[error("the text is not valid UTF-8")]
     Encoding,
+    #[error("the text has the byte-order mark of UTF-16, but is cut off or not valid UTF-16")]
+    BrokenUtf16,
     #[error("the file is empty")]
     Empty,
     #[error("the file is larger than {FILE_BYTES_MAX} bytes: is it the right file?")]
@@ -77,9 +79,16 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// The file can't be read, is malformed in its encoding, or is too long ([`ErrorKind::FileTooLarge`]).
 pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
-    let bytes = read_bounded(path)?;
-    let (text, _, is_malformed) = UTF_8.decode(&bytes);
-    if is_malformed { Err(TextError::Encoding.into()) } else { Ok(text.into_owned()) }
+    Ok(decode(&read_bounded(path)?)?)
+}
+
+/// Decodes UTF-8, or the encoding that a byte-order mark names.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    match UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, encoding, true) if encoding == UTF_8 => Err(TextError::Encoding),
+        (_, _, true) => Err(TextError::BrokenUtf16),
+    }
 }
 
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {

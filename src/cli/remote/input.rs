@@ -1,12 +1,11 @@
 //! The input of `repl pub`: a file or standard input, whole or in lines.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ArgMatches;
-use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::de::IgnoredAny;
 
 use super::invalid::report_skipped;
@@ -38,14 +37,18 @@ pub(super) fn open(matches: &ArgMatches) -> anyhow::Result<Box<dyn Read + Send>>
     }
 }
 
-/// Opens a file, and transcodes it if it has the byte-order mark of UTF-16.
+/// Opens a file. One with the byte-order mark of UTF-16 is decoded first, so that none of it is published if it is
+/// malformed.
 fn open_file(path: &Path) -> io::Result<Box<dyn Read + Send>> {
-    let file = File::open(path)?;
-    // The decoder waits for three bytes, which would hold back a short first line of a pipe.
-    if !file.metadata()?.is_file() {
+    let mut file = BufReader::new(File::open(path)?);
+    // Looking into a pipe would wait for its writer.
+    if !file.get_ref().metadata()?.is_file() || text::strip_bom(file.fill_buf()?).is_ok() {
         return Ok(Box::new(file));
     }
-    Ok(Box::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).build(file)))
+
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(Box::new(Cursor::new(text::decode(&bytes)?)))
 }
 
 /// A line of the input.

@@ -73,6 +73,12 @@ async fn pub_reads_files_in_the_encodings_that_editors_save() {
         assert_eq!(values(&cluster, topic).await, expected, "{topic}");
     }
 
+    let cut = folder.write("cut", &utf_16("Zoë\r\nBob")[..13]);
+    let (code, _, error) =
+        run(&["pub", "cut", "--lines", "--text", "--server", cluster.url(0), "--file", &cut], &[]).await;
+    assert!(code == Some(1) && error.contains("cut off or not valid UTF-16"), "{code:?}: {error}");
+    cluster.client.get(cluster.url(0), "/topics/cut").await.expect(404);
+
     let empty = folder.write("empty", "");
     let (code, _, error) = run(&["pub", "a", "--server", cluster.url(0), "--file", &empty], &[]).await;
     assert_eq!((code, error.as_str()), (Some(2), "error: the input is empty\n"));
