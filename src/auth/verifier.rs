@@ -344,7 +344,11 @@ impl TokenVerifier {
         }
 
         let header = header(token)?;
-        let (claims, key) = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now)?;
+        let signed = self.verify_signature::<HubClaims>(&cached_keys, &header, token, now);
+        // For the hub's claims, the parser's message names our types instead of the claim.
+        let (claims, key) = signed.map_err(|error| {
+            if matches!(error, TokenError::UnreadableClaims(_)) { TokenError::Malformed } else { error }
+        })?;
         let mut grants = claims.accept(&header, policy, self.rules.life_max, hub, now)?;
         grants.key = key;
 
