@@ -63,13 +63,13 @@ fn describe(report: UserReport) -> String {
         revocation.map(|revocation| format!("The tokens that {id} got until {} are revoked\n", revocation.revoked_at)),
         (!history.is_empty()).then(|| timeline(history)),
         Some(nodes.into_iter().map(|node| single_line(&node.text) + "\n").collect()),
-        verdict.map(explain),
+        verdict.as_ref().map(explain),
     ];
     paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
 /// Formats a verdict. Scripts read it from the last line, so it spans several lines only on a terminal.
-fn explain(verdict: VerdictBody) -> String {
+fn explain(verdict: &VerdictBody) -> String {
     if !io::stdout().is_terminal() {
         return single_line(&verdict.text) + "\n";
     }

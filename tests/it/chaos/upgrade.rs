@@ -39,25 +39,25 @@ const FAULTS: [Fault; 3] = [Fault::TransferLeader, Fault::KillLeader, Fault::Los
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_from_format_6_that_begins_while_a_node_is_down_keeps_the_guarantees() {
-    let mut upgrade = RollingUpgrade::start(6, &FEATURES_OF_FORMAT_6).await;
+    let mut upgrade = Box::pin(RollingUpgrade::start(6, &FEATURES_OF_FORMAT_6)).await;
     upgrade.upgrade_first_node_while_last_is_down().await;
-    upgrade.complete_and_roll_back().await;
+    Box::pin(upgrade.complete_and_roll_back()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_from_format_9_keeps_the_guarantees() {
-    let mut upgrade = RollingUpgrade::start(9, &all_features()).await;
+    let mut upgrade = Box::pin(RollingUpgrade::start(9, &all_features())).await;
     upgrade.restart(0, &program_under_test()).await;
-    upgrade.complete_and_roll_back().await;
+    Box::pin(upgrade.complete_and_roll_back()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_from_format_11_keeps_the_guarantees() {
-    let mut upgrade = RollingUpgrade::start(BASELINE, &all_features()).await;
+    let mut upgrade = Box::pin(RollingUpgrade::start(BASELINE, &all_features())).await;
     upgrade.restart(0, &program_under_test()).await;
-    upgrade.complete_and_roll_back().await;
+    Box::pin(upgrade.complete_and_roll_back()).await;
 }
 
 #[tokio::test]
