@@ -28,7 +28,7 @@ pub(crate) enum Reply {
     NodeIdAllocated(NodeId),
     /// The command has nothing to report.
     Done,
-    /// A [digest of the state](crate::state::Machine::digest_checkpoint) was recorded, so that nodes can be compared.
+    /// A [digest of the state](crate::state::Machine::recorded_digest) was recorded, so that nodes can be compared.
     DigestRecorded {
         entry: LogIndex,
     },

@@ -36,11 +36,11 @@ pub(crate) struct CheckpointSummary {
 }
 
 impl Machine {
-    /// Checks that [`Self::restore`] would accept `rows`, which must be sorted by key. `reopen_rows` must return the
-    /// same rows again, at least up to the last topic row.
+    /// Checks that a [`MachineBuilder`](crate::state::MachineBuilder) would accept `rows`, which must be sorted by key.
+    /// `reopen_rows` must return the same rows again, at least up to the last topic row.
     ///
     /// # Errors
-    /// Fails whenever [`Self::restore`] would, but may report a different inconsistency.
+    /// Fails whenever the builder would, but may report a different inconsistency.
     pub(crate) fn validate_rows<E, I: Iterator<Item = RowResult<E>>>(
         rows: impl Iterator<Item = RowResult<E>>,
         reopen_rows: impl Fn() -> Result<I, E>,
