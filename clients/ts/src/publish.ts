@@ -1,3 +1,5 @@
+import {toJson} from './json.js'
+
 /**
  * How long a publish is retried by default. The broker remembers idempotency keys for ten minutes; retrying for longer
  * could store a message twice.
@@ -45,5 +47,5 @@ export function topicPath(topic: string): string {
 
 /** The JSON body of a publish. `undefined` is not JSON: as a value it becomes `null`, elsewhere it is left out. */
 export function messageJson({value = null, ...rest}: {value: unknown; [name: string]: unknown}): string {
-  return JSON.stringify({value, ...rest})
+  return toJson({value, ...rest})
 }
