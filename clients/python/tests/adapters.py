@@ -45,6 +45,9 @@ class Async:
     def subscribe(self, *topics, **options):
         events = self._client.subscribe(*topics, **options)
         self._subscriptions.append(events)
+        return self._read(events)
+
+    def _read(self, events):
         while event := self._run(anext(events, None)):
             yield event
 
@@ -70,7 +73,7 @@ class Async:
         return self._run(self._http.send(httpx.Request("GET", url), stream=True))
 
     def close(self):
-        for resource in [*self._subscriptions, self._client]:
+        for resource in [*self._subscriptions, self._client, self._http]:
             self._run(resource.aclose())
         self._runner.close()
 

@@ -1,4 +1,4 @@
-"""A subscription starts at its first iteration."""
+"""A subscription starts at the call of `subscribe`."""
 
 import time
 from datetime import UTC, datetime
@@ -16,7 +16,21 @@ def values(events):
     return [event.value for event in events if isinstance(event, Message)]
 
 
-@pytest.mark.parametrize("start", [{}, {"after": "now"}, {"after": "1ms"}, {"tail": 1}], ids=str)
+STARTS = [{}, {"after": "now"}, {"after": "1ms"}, {"tail": 1}]
+
+
+@pytest.mark.parametrize("start", STARTS, ids=str)
+def test_what_is_published_before_the_loop_begins_arrives(client, topic, monkeypatch, start):
+    monkeypatch.setattr(_start, "TAIL_TOLERANCE", WAIT)
+    monkeypatch.setattr(_start, "LOOP_DELAY_MAX", 0)
+    events = client.subscribe(topic, **start)
+    client.publish_batch(topic, [1, 2, 3])
+    # That another subscription has delivered them doesn't make them old.
+    take_until(client.subscribe(topic, after="earliest"), Ready)
+    assert values(take_until(events, Ready)) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("start", STARTS, ids=str)
 @pytest.mark.parametrize("fault", ["late", "lost"])
 def test_what_is_published_while_the_stream_opens_arrives(connect, node, topic, monkeypatch, start, fault):
     def up(chunks):
@@ -109,7 +123,7 @@ def at(second):
     return datetime(2026, 1, 1, 0, 0, second, tzinfo=UTC)
 
 
-def test_the_start_is_the_time_of_the_response_minus_the_time_since_the_first_iteration(monkeypatch):
+def test_the_start_is_the_time_of_the_response_minus_the_time_since_the_call(monkeypatch):
     uptime = 100
     monkeypatch.setattr(_start, "_uptime", lambda: uptime)
     start = Start.now(None, None, "")

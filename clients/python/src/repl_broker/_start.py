@@ -1,9 +1,9 @@
-"""Makes a subscription start when the application begins to iterate over it, even if connecting takes a long time.
+"""Makes a subscription start at the call of `subscribe`, however much later its stream opens.
 
 A node interprets "now", a duration and a tail relative to the arrival of the request. So the client asks for some extra
-history (the *margin*), computes the cluster time of its first iteration from the header `Repl-Time`, and skips older
-messages: see docs/protocol.md. A gateway may hide that header. If a message is then replayed, the client can't tell its
-age, and reopens the stream with a margin of about one round trip.
+history (the *margin*), computes the cluster time of the call from the header `Repl-Time`, and skips older messages: see
+docs/protocol.md. A gateway may hide that header. If a message is then replayed, the client can't tell its age, and
+reopens the stream with a margin of about one round trip.
 """
 
 import math
@@ -30,6 +30,10 @@ ROUND_TRIP_FACTOR = 1.5
 # A stream with `tail` that opens within this many seconds is never reopened. Reopening it could deliver more than
 # `tail` messages of a burst that was published just before the start.
 TAIL_TOLERANCE = 0.1
+
+# The tolerance applies only if the application's loop begins within this many seconds of the call. With more time, the
+# application may have caused messages in between, and expects all of them.
+LOOP_DELAY_MAX = 0.001
 
 # A longer duration in `after` is sent unchanged, since the time to open the stream is negligible beside it.
 DURATION_MAX = 365 * 86_400
@@ -99,7 +103,7 @@ class Start:
         """Raises `Reopen` if the request took so long that the stream may begin too late."""
         now = _uptime()
         self._round_trip = now - self._requested_at
-        self._opened_promptly = now - self._began < TAIL_TOLERANCE
+        self._opened_promptly = self._requested_at - self._began < LOOP_DELAY_MAX and now - self._began < TAIL_TOLERANCE
 
         # If `check_tail` has reopened the stream, `_time` must stay fixed. Moving it forward could skip the message at
         # which the previous stream was closed.
@@ -132,7 +136,7 @@ class Start:
 
     @property
     def wants_history(self) -> bool:
-        """Whether messages from before the first iteration are wanted."""
+        """Whether messages from before the call are wanted."""
         return self._is_in_past or self.has_tail
 
     @property

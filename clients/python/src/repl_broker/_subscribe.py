@@ -34,10 +34,11 @@ class Subscription:
         self._selection = {"topic": topics, "match": patterns}
         self._after = after
         self._tail = tail
-        self._start: Start | None = None
+        self._start = Start.now(after, tail, session.acknowledged)
         # Marks the messages that this client had delivered before this subscription began. They are filtered out, since
         # a lagging node may send them as if they were new, even after `Ready`.
-        self._delivered_before = Delivered()
+        starts_now = self._start and not self._start.wants_history
+        self._delivered_before = session.delivered.copy() if starts_now else Delivered()
         self._topics = set(topics)
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
@@ -51,9 +52,6 @@ class Subscription:
     async def events(self) -> AsyncGenerator[Event, None]:
         io = self._session.io
         attempts = self._attempts
-        self._start = Start.now(self._after, self._tail, self._session.acknowledged)
-        if self._start and not self._start.wants_history:
-            self._delivered_before = self._session.delivered.copy()
 
         while True:
             await attempts.wait(Patience())
