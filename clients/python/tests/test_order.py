@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 from adapters import PATIENT, Blocking
-from nodes import forward, problem
+from nodes import WAIT, forward, problem
 from repl_broker import AsyncClient, Client, NewMessage, RefusedError, ReplError, UnavailableError
 
 
@@ -146,6 +146,25 @@ def test_a_call_that_may_not_create_its_topic_yet_fails_no_other_of_its_batch(no
     results = together(node, lambda client: [client.publish_all(call, patience=3_600) for call in calls], limit)
     assert results[3].code == "creation-rate"
     assert node.values(topic) == [0, 1, 2, 4]
+
+
+def test_a_call_for_many_topics_does_not_wait_for_other_topics_of_its_queue(node, topic):
+    a, b, c = (f"{topic}:{name}" for name in "abc")
+
+    def limit(request):
+        if b"limited" not in request.content:
+            return forward(request)
+        return httpx.Response(429, headers={"Retry-After": "3600"}, json=problem("creation-rate", topic=a))
+
+    async def main():
+        http = httpx.AsyncClient(transport=httpx.MockTransport(limit))
+        async with AsyncClient(node.url, http=http, **PATIENT) as client:
+            calls = [[(a, 1), (b, 1)], [(a, "limited")], [(a, 2)], [(b, 2), (c, 2)]]
+            *_, last = [asyncio.create_task(client.publish_all(call, patience=86_400)) for call in calls]
+            await asyncio.wait_for(last, WAIT)
+
+    asyncio.run(main())
+    assert [node.values(each) for each in (a, b, c)] == [[1], [1, 2], [2]]
 
 
 def test_publishes_that_pass_a_proxy_alone_pass_it_together(node, topic):

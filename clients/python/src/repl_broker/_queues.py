@@ -59,6 +59,8 @@ class Call:
     """The call's sort key in its queue: its round (see `_enqueue`), and then a number that grows with each call."""
     queue: "Queue | None" = None
     is_sending: bool = False
+    has_yielded: bool = False
+    """Whether the call has let calls for other topics overtake it: see `_yield_turn`."""
     outcome: Outcome | None = None
 
 
@@ -83,7 +85,7 @@ class Queues:
 
     async def publish(self, topic: str, messages: Iterable[object], patience: float) -> list[Acknowledgement]:
         async with self._encoding([topic]):
-            if isinstance(messages, str | bytes | Mapping) or iterates_over_fields(messages):
+            if isinstance(messages, str | bytes | bytearray | Mapping) or iterates_over_fields(messages):
                 raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
             lines = [line_of(self._session.codec, message_of(message), topic) for message in messages]
 
@@ -245,9 +247,38 @@ class Queues:
             return
 
         queue.batcher.failed(attempts.failure)
-        if len(batch) > 1 and _is_about_one_topic(attempts.failure):
+        if not _is_about_one_topic(attempts.failure):
+            return
+
+        if len(batch) > 1:
             queue.attempts = Attempts(self._session)
             queue.batcher.refused()
+        else:
+            # A call whose retry timeout ends before its retry fails now.
+            attempts.check(first.patience)
+            self._yield_turn(first, queue)
+
+    def _yield_turn(self, first: Call, queue: Queue) -> None:
+        """Moves a call that must back off to the end of its queue, with the calls that must follow it.
+
+        The other calls are in the queue only because a call for many topics has merged theirs with it.
+        """
+        with self._lock:
+            if first.queue is not queue:
+                return
+
+            blocked = _with_successors(first, queue.calls)
+            # Two calls that both must back off would otherwise take turns without ever waiting.
+            if all(call in blocked or call.has_yielded for call in queue.calls):
+                return
+
+            first.has_yielded = True
+            for call in queue.calls:
+                if call in blocked:
+                    call.turn = self._round + 1, next(self._numbers)
+            queue.calls.sort(key=lambda each: each.turn)
+            queue.attempts = Attempts(self._session)
+            queue.calls[0].signal.set()
 
     def _settle(self, call: Call, outcome: Outcome) -> None:
         """Gives a call its outcome, and removes it from its queue.
@@ -299,6 +330,17 @@ def _is_stuck(call: Call) -> bool:
 def _ends_topic_after(call: Call, earlier: Call) -> bool:
     """Whether `call` is queued behind `earlier`, and ends one of its topics."""
     return call.turn > earlier.turn and any(call.topics.get(topic) for topic in earlier.topics)
+
+
+def _with_successors(first: Call, calls: list[Call]) -> set[Call]:
+    """`first` and the later calls that share a topic with it, directly or through the calls between them."""
+    topics = set(first.topics)
+    found = {first}
+    for call in calls[calls.index(first) :]:
+        if not topics.isdisjoint(call.topics):
+            topics.update(call.topics)
+            found.add(call)
+    return found
 
 
 def _is_about_one_topic(failure: UnavailableError) -> bool:
