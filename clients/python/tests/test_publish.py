@@ -42,6 +42,7 @@ def test_the_types_of_a_backend_are_published_as_json(client, node, topic):
     id = UUID(int=42)
     values = [
         ({id: (id,), State.PAID: State.PAID}, {str(id): [str(id)], "paid": "paid"}),
+        ({1: Report(figures={2: None})}, {"1": {"figures": {"2": None}}}),
         (datetime(2026, 1, 2, 3, 4, 5, 6, UTC), "2026-01-02T03:04:05.000006+00:00"),
         (datetime(2026, 1, 2, 3, 4).time(), "03:04:00"),
         ([timedelta(days=1), timedelta(seconds=-1.5)], ["PT86400S", "-PT1.5S"]),
@@ -53,6 +54,36 @@ def test_the_types_of_a_backend_are_published_as_json(client, node, topic):
     client.publish_all((topic, value) for value in given)
     client.pipe(topic, given)
     assert node.values(topic) == [*expected * 3, None]
+
+
+class Report(pydantic.BaseModel):
+    figures: dict
+
+
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [
+        ([float("inf")], "JSON"),
+        (Report(figures={1: [float("nan")]}), "JSON has no nan"),
+        (Report(figures={1: "a", "1": "b"}), "two keys"),
+        ({1: "a", "1": "b"}, "two keys"),
+        ({State.PAID: "a", "paid": "b"}, "two keys"),
+        ({None: 1}, "no keys of type NoneType"),
+        ({True: 1}, "no keys of type bool"),
+        ({(1, 2): 1}, "no keys of type tuple"),
+        (NewMessage(1, key="once"), "publish_batch"),
+        ([NewMessage(1)], "publish_batch"),
+    ],
+    ids=str,
+)
+def test_a_value_that_would_be_stored_as_something_else_is_not_sent(connect, node, topic, value, error):
+    responses = []
+    client = connect(node.url, responses.append)
+    with pytest.raises((TypeError, ValueError), match=error):
+        client.publish(topic, value)
+    with pytest.raises((TypeError, ValueError), match=error):
+        client.publish_all([(topic, 1), (topic, NewMessage(value))])
+    assert responses == []
 
 
 def test_an_encoder_is_asked_first(connect, node, topic):
@@ -279,7 +310,7 @@ def test_a_node_on_this_machine_is_not_reached_through_a_proxy(node, topic, monk
         client.publish(topic, 1)
 
 
-@pytest.mark.parametrize("value", ["hello", {"a": 1}, Order(paidOn=date.min, items=[])])
+@pytest.mark.parametrize("value", ["hello", bytearray(1), {"a": 1}, Order(paidOn=date.min, items=[])])
 def test_one_value_is_no_batch(client, topic, value):
     with pytest.raises(TypeError, match="a list of values"):
         client.publish_batch(topic, value)

@@ -1,6 +1,7 @@
 """Writes an application's values as JSON, and reads them."""
 
 import json
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
@@ -10,8 +11,12 @@ from enum import Enum
 from typing import Any, Protocol, TypeAlias, TypeGuard, cast
 from uuid import UUID
 
+from ._messages import NewMessage
+
 Encoder: TypeAlias = Callable[[Any], object] | type[json.JSONEncoder]
 """Converts an object that JSON doesn't support into one that it does, or raises `TypeError`."""
+
+SAME_KEYS = "two keys of a dict would be the same in JSON, as 1 and '1' are: rename one"
 
 
 class Model(Protocol):
@@ -32,11 +37,34 @@ class Codec:
             case None | str() | int() | float():
                 return value
             case dict():
-                return {self.plain(key): self.plain(member) for key, member in value.items()}
+                return self._plain_dict(value)
             case list() | tuple():
                 return [self.plain(item) for item in value]
+            case NewMessage():
+                raise TypeError("a NewMessage is not a value: pass it as `publish_batch(topic, [message])`")
             case _:
-                return self.plain(self._substitute(value))
+                substitute = self._substitute(value)
+                if is_model(value):
+                    _check_model(value, substitute)
+                return self.plain(substitute)
+
+    def _plain_dict(self, members: dict[object, object]) -> dict[str, object]:
+        result: dict[str, object] = {}
+        for key, member in members.items():
+            name = self._name_of(key)
+            if name in result:
+                raise ValueError(SAME_KEYS)
+            result[name] = self.plain(member)
+        return result
+
+    def _name_of(self, key: object) -> str:
+        """The name that a key has in JSON. Only a key with an obvious text has one."""
+        name = self.plain(key)
+        if isinstance(name, str):
+            return name
+        if isinstance(name, int | float) and not isinstance(name, bool):
+            return compact(name)
+        raise TypeError(f"JSON has no keys of type {type(key).__name__}: use a str")
 
     def _substitute(self, value: object) -> object:
         if self._encoder:
@@ -76,6 +104,31 @@ def compact(plain: object) -> str:
 
 def parse(text: str) -> Any:  # noqa: ANN401 (as `json.loads`)
     return json.loads(text, parse_int=_integer)
+
+
+def _check_model(model: Model, converted: object) -> None:
+    """Raises if pydantic has lost data in an untyped field, where it turns NaN into `None`, and merges equal keys."""
+    try:
+        original = model.model_dump(by_alias=True, warnings=False)
+    except TypeError:
+        # pydantic can dump a set of models only as JSON.
+        return
+    _check_conversion(original, converted)
+
+
+def _check_conversion(original: object, converted: object) -> None:
+    match original, converted:
+        case float(number), None if not math.isfinite(number):
+            raise ValueError(f"JSON has no {number}: use None or a str")
+        case dict(members), dict(converted_members):
+            by_name = {str(key): member for key, member in members.items()}
+            if len(by_name) < len(members):
+                raise ValueError(SAME_KEYS)
+            for name in by_name.keys() & converted_members.keys():
+                _check_conversion(by_name[name], converted_members[name])
+        case list(items) | tuple(items), list(converted_items):
+            for pair in zip(items, converted_items, strict=False):
+                _check_conversion(*pair)
 
 
 def _integer(digits: str) -> int | Decimal:
