@@ -41,6 +41,23 @@ def test_what_is_no_id_names_no_topic():
         topic_name("user", "ü" * 126)
 
 
+@pytest.mark.parametrize("subject", ["", True, 1.5, b"ada", object()])
+def test_what_is_no_id_is_no_subject(subject):
+    with pytest.raises(TypeError, match="an id must be"):
+        sign_token("s" * 32, subject=subject)
+
+
+def test_an_unknown_option_is_refused_with_what_to_write_instead(connect, node, client):
+    with pytest.raises(TypeError, match="no option 'keepalive': did you mean 'keep_alive'"):
+        connect(node.url, keepalive=1)
+    with pytest.raises(TypeError, match="remove `close_http`"):
+        connect(node.url, close_http=False)
+    with pytest.raises(TypeError, match="no option 'expire_after': did you mean 'expire_after_seconds'"):
+        client.set_policy("a:*", expire_after=1)
+    with pytest.raises(TypeError, match="no option 'max_age': did you mean 'max_age_seconds'"):
+        client.set_policy("a:*", retention={"max_age": 1})
+
+
 @pytest.mark.parametrize("claim", ["subject", "token_id"])
 def test_a_token_is_refused_until_its_revocation_is_lifted(client_with, backend, topic, claim):
     target = {claim: uuid4() if claim == "subject" else f"a&b+{topic}"}

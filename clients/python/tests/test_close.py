@@ -166,18 +166,21 @@ def test_close_ends_a_connection_that_waits_for_a_response(quiet_node, topic, ki
         until(is_disconnected.is_set)
 
 
-@pytest.mark.parametrize("close_http", [True, False])
+@pytest.mark.parametrize("is_created", [True, False])
 @pytest.mark.parametrize(("kind", "http_kind"), [(Client, httpx.Client), (AsyncClient, httpx.AsyncClient)])
-def test_close_http_decides_whether_the_applications_http_client_is_closed(kind, http_kind, close_http):
-    http = http_kind(verify=False)
-    client = kind("http://broker.invalid", http=http, close_http=close_http)
+def test_close_closes_only_an_http_client_from_a_function(node, topic, kind, http_kind, is_created):
+    http = http_kind(verify=False, trust_env=False)
+    client = kind(node.url, http=(lambda: http) if is_created else http, timeout=WAIT)
+    finish(client.publish(topic, 1))
     finish(client.close() if kind is Client else client.aclose())
-    assert http.is_closed == close_http
+    assert http.is_closed == is_created
+    with pytest.raises(ReplError, match="closed"):
+        finish(client.publish(topic, 2))
 
 
 def test_close_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
     with httpx.Client(verify=False, trust_env=False, timeout=WAIT) as http:
-        client = Client(node.url, http=http, close_http=False)
+        client = Client(node.url, http=http)
         client.publish(topic, 1)
         # This stream takes over the connection of the publish.
         with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
@@ -193,7 +196,7 @@ def test_close_frees_its_connections_in_the_applications_http_client_and_no_othe
 def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
     async def main():
         async with httpx.AsyncClient(verify=False, trust_env=False, timeout=WAIT) as http:
-            client = AsyncClient(node.url, http=http, close_http=False)
+            client = AsyncClient(node.url, http=http)
             await client.publish(topic, 1)
             async with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
                 before = sockets()
@@ -223,12 +226,12 @@ def http_options(version):
 @pytest.mark.parametrize("version", [1, 2])
 def test_close_ends_a_subscription_beside_the_applications_requests(quiet_node, topic, version):
     with httpx.Client(**http_options(version)) as http:
-        with Client(quiet_node.url, http=http, close_http=False) as client:
+        with Client(quiet_node.url, http=http) as client:
             client.publish(topic, 1)
 
         with http.stream("GET", f"{quiet_node.url}/sse?topic={topic}") as stream:
             before = sockets()
-            with Client(quiet_node.url, http=http, close_http=False, keep_alive=ENDLESS) as client:
+            with Client(quiet_node.url, http=http, keep_alive=ENDLESS) as client:
                 events = client.subscribe("news")
                 take_until(events, Ready)
                 code = in_thread(lambda: next(events))
@@ -244,12 +247,12 @@ def test_close_ends_a_subscription_beside_the_applications_requests(quiet_node, 
 def test_aclose_ends_a_subscription_beside_the_applications_requests(quiet_node, topic, version):
     async def main():
         async with httpx.AsyncClient(**http_options(version)) as http:
-            async with AsyncClient(quiet_node.url, http=http, close_http=False) as client:
+            async with AsyncClient(quiet_node.url, http=http) as client:
                 await client.publish(topic, 1)
 
             async with http.stream("GET", f"{quiet_node.url}/sse?topic={topic}") as stream:
                 before = sockets()
-                async with AsyncClient(quiet_node.url, http=http, close_http=False, keep_alive=ENDLESS) as client:
+                async with AsyncClient(quiet_node.url, http=http, keep_alive=ENDLESS) as client:
                     events = client.subscribe("news")
                     await anext(events)
                     reader = asyncio.ensure_future(anext(events))
@@ -266,18 +269,8 @@ def test_aclose_ends_a_subscription_beside_the_applications_requests(quiet_node,
 def test_a_subscription_that_is_left_ends_its_http2_stream(start):
     node = start()
     http = httpx.Client(**http_options(2))
-    with Client(node.url, http=http, timeout=WAIT) as client:
+    with Client(node.url, http=lambda: http, timeout=WAIT) as client:
         with closing(client.subscribe("news")) as events:
             take_until(events, Ready)
 
         until(lambda: "repl_http_streams 0" in http.get(f"{node.url}/metrics").text)
-
-
-def test_close_closes_the_applications_http_client_by_default(node):
-    http = httpx.Client(verify=False, trust_env=False)
-    Client(node.url, http=http).close()
-    assert http.is_closed
-
-    async_http = httpx.AsyncClient(verify=False, trust_env=False)
-    asyncio.run(AsyncClient(node.url, http=async_http).aclose())
-    assert async_http.is_closed

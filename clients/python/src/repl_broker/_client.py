@@ -1,7 +1,7 @@
 """`Client` and `AsyncClient`. Both are thin wrappers around the same coroutines: `_io` explains how."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
-from typing import Self, Unpack
+from typing import Never, Self, Unpack
 
 import httpx
 
@@ -10,6 +10,7 @@ from ._json import Codec, Encoder
 from ._members import Member, get_members, is_online
 from ._messages import Acknowledgement, Event, NewMessage
 from ._names import Names, listed
+from ._options import check_client_options
 from ._pipe import PIPE_PATIENCE, PipeResult, pipe
 from ._policies import Policy, PolicySettings, delete_policy, list_policies, set_policy
 from ._publish import PATIENCE
@@ -35,13 +36,12 @@ class Client:
         timeout: How long to wait for a node that sends nothing, before trying the next node.
         keep_alive: The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is
             reconnected.
-        http: Your own httpx client, for settings such as certificates. Closing this client closes it too. You can also
-            pass a function that creates the httpx client. The function is called again after a fork, after gevent's
-            monkey-patching, and (with `AsyncClient`) for each event loop.
+        http: Your own httpx client, for settings such as certificates. Other code may share it: `close` closes only
+            this client's connections. You can also pass a function that creates an httpx client, which this client then
+            owns. The function is called again after a fork, after gevent's monkey-patching, and (with `AsyncClient`)
+            for each event loop.
         encoder: Converts values that JSON doesn't support, and takes precedence over the built-in conversions. Pass a
             function like the `default` argument of `json.dumps`, or a `JSONEncoder` class.
-        close_http: Pass `False` if other code shares the httpx client in `http`. `close` then leaves it usable, and
-            closes only this client's connections.
     """
 
     def __init__(
@@ -53,9 +53,10 @@ class Client:
         keep_alive: float = 15,
         http: httpx.Client | Callable[[], httpx.Client] | None = None,
         encoder: Encoder | None = None,
-        close_http: bool = True,
+        **unknown: Never,
     ) -> None:
-        self._io = BlockingIO(http, close_http=close_http)
+        check_client_options(unknown)
+        self._io = BlockingIO(http)
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
 
@@ -89,6 +90,7 @@ class Client:
             RefusedError: The message was rejected, and retrying can't help.
             UnavailableError: The retry timeout expired. The message may have been stored. To avoid a duplicate, repeat
                 the publish with the same `key`.
+            TypeError, ValueError: JSON can't represent the value. Nothing was sent.
         """
         message = NewMessage(value, key=key, type=type, headers=headers, end=end)
         return self.publish_batch(topic, [message], patience=patience)[0]
@@ -123,8 +125,8 @@ class Client:
     ) -> Generator[Event, None, None]:
         """Yields the events of the given topics. If a node fails, the subscription resumes automatically.
 
-        By default, the subscription gets the messages that are published after your loop begins, however long it takes
-        to connect. A subscription to a single topic finishes when that topic ends.
+        By default, the subscription gets the messages that are published after this call, even if your loop begins
+        later, or connecting takes long. A subscription to a single topic finishes when that topic ends.
 
         Args:
             topics: The names of the topics.
@@ -270,9 +272,10 @@ class AsyncClient:
         keep_alive: float = 15,
         http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None = None,
         encoder: Encoder | None = None,
-        close_http: bool = True,
+        **unknown: Never,
     ) -> None:
-        self._io = AsyncIO(http, close_http=close_http)
+        check_client_options(unknown)
+        self._io = AsyncIO(http)
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
         self._runs = RunTasks()

@@ -94,10 +94,8 @@ class IO(Protocol):
 class AsyncIO:
     is_async = True
 
-    def __init__(
-        self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool = True
-    ) -> None:
-        self.pools = LoopPools(http, close_http=close_http)
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
+        self.pools = LoopPools(http)
         self.closing = Closing()
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
@@ -202,8 +200,8 @@ class BackgroundTask:
 class BlockingIO:
     is_async = False
 
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool = True) -> None:
-        self.pools = ProcessPools(http, close_http=close_http)
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
+        self.pools = ProcessPools(http)
         self.closing = Closing()
 
     @property

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Literal, Required, TypedDict, cast
 
+from ._options import check_options
 from ._patience import Patience
 from ._request import no_content, request, segment
 from ._session import Session
@@ -45,6 +46,10 @@ class Policy(PolicySettings, total=False):
 
 
 async def set_policy(session: Session, pattern: str, settings: PolicySettings, patience: float) -> Policy:
+    check_options("set_policy", settings, PolicySettings.__annotations__)
+    if isinstance(retention := settings.get("retention"), Mapping):
+        check_options("`retention`", retention, Retention.__annotations__)
+
     body = _renamed(settings, _camel_case)
     return await request(session, "PUT", f"/policies/{segment(pattern)}", Patience(patience), _policy, body=body)
 

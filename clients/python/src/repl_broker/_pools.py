@@ -24,9 +24,9 @@ T = TypeVar("T")
 class ProcessPools:
     """The httpx client of a blocking client. It gets new connection pools after a fork or gevent's patch."""
 
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, close_http: bool) -> None:
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
-        self._is_shared = not close_http and not callable(self._source)
+        self._is_shared = not callable(self._source)
         self._http = _checked(self._source() if callable(self._source) else self._source)
         # An httpx client that the application passes in may date from before a fork or gevent's monkey-patching. Assume
         # that it is as old as this package's import, so that `get` renews its pools if either has happened since.
@@ -83,9 +83,9 @@ class LoopPool(NamedTuple):
 class LoopPools:
     """The httpx client of each event loop. It needs no lock, since only a loop's own thread adds its entry."""
 
-    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, close_http: bool) -> None:
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
         self._source = _checked(http) or _default_source()
-        self._is_shared = not close_http and not callable(self._source)
+        self._is_shared = not callable(self._source)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
         self._process = os.getpid()
@@ -126,9 +126,6 @@ class LoopPools:
         self._pools.clear()
         if pool:
             await pool.finalizer.aclose()
-
-        if not self._is_shared and not callable(self._source):
-            await self._source.aclose()
 
     def _reset_after_fork(self) -> None:
         if self._process != os.getpid():

@@ -8,7 +8,7 @@ from typing import Literal
 import jwt
 
 from ._names import Names, listed
-from ._topic_name import Id
+from ._topic_name import Id, id_text
 
 SECRET_BYTES_MIN = 32
 
@@ -57,6 +57,7 @@ def sign_token(
         algorithm: The signing algorithm.
 
     Raises:
+        TypeError: The subject is not a non-empty string, an integer or a UUID.
         ValueError: The secret is shorter than 32 bytes, or is a key in PEM format.
     """
     now = int(time.time())
@@ -65,7 +66,7 @@ def sign_token(
     # Unset permissions are omitted, which keeps the token short.
     rights = {name: listed(each) for name, each in patterns.items() if each}
     claims = {
-        "sub": None if subject is None else str(subject),
+        "sub": None if subject is None else id_text(subject),
         "iat": now,
         "exp": now + expires_in,
         "jti": token_id or secrets.token_urlsafe(12),

@@ -37,7 +37,7 @@ def topic_name(first: Id, /, *levels: Id) -> str:
 def id_text(id: Id) -> str:
     """Converts an id to a string. Rejects values such as `None`, which would give many users the same id."""
     if not isinstance(id, Id) or isinstance(id, bool) or id == "":
-        raise TypeError(f"an id must be a whole number, a UUID or a text that isn't empty, not {id!r}")
+        raise TypeError(f"an id must be a whole number, a UUID or a text that isn't empty, as `user.id` is, not {id!r}")
     return str(id)
 
 
