@@ -40,7 +40,7 @@ function route() {
   const name = decoded(rest.join('/'))
   const subview = name && SUBVIEWS.get(page)?.(name)
   view?.close?.()
-  document.querySelector('dialog')?.close()
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close()
   view = authError ? signInView() : (subview || VIEWS.get(page) || clusterView)()
   for (const link of document.querySelectorAll('.top nav a')) {
     setAttributes(link, {'aria-current': link.hash === `#/${page}` && (subview ? 'true' : 'page')})

@@ -10,6 +10,18 @@ export function input(attributes) {
   return h('input', {autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false', ...attributes})
 }
 
+/** Spaces and invisible characters at either end of a text. */
+const PADDING = /^[\s\u200b\u2060\p{Bidi_Control}]+|[\s\u200b\u2060\p{Bidi_Control}]+$/gu
+
+/**
+ * The name in an input, without the spaces that were pasted with it. A name that the page has filled in stays exact.
+ *
+ * @param {HTMLInputElement} control @returns {string}
+ */
+export function nameIn({value, defaultValue}) {
+  return value === defaultValue ? value : value.replace(PADDING, '')
+}
+
 /** A control with its label above it. @param {string} label @param {HTMLElement} control @param {string} [hint] */
 export function field(label, control, hint) {
   return h('label', {}, h('span', {}, label), control, hint && h('small', {}, hint))
@@ -42,23 +54,36 @@ export function form(content, buttons, action) {
 }
 
 /**
- * Opens a form in a dialog, which closes once the action has succeeded, unless there is a `successMessage` to show.
+ * Opens a form in a dialog, which closes once the action has succeeded, unless that returns a message to show.
  *
  * @param {{title: string | (Node | string)[], text: string, fields?: Node[], submitLabel: string,
- *   isDanger?: boolean, action: Action, successMessage?: string}} options
+ *   isDanger?: boolean, action: Action}} options
+ * @returns {HTMLDialogElement}
  */
-export function dialog({title, text, fields = [], submitLabel, isDanger, action, successMessage}) {
+export function dialog({title, text, fields = [], submitLabel, isDanger, action}) {
   const buttons = [button('Cancel', () => element.close()), h('button', {class: isDanger ? 'danger' : 'primary'}, submitLabel)]
   const heading = h('h2', {}, ...[title].flat())
   const element = h('dialog', {'aria-label': heading.textContent, onclose: () => element.remove()},
     heading,
     form([h('p', {class: 'summary'}, text), ...fields], buttons, async () => {
-      await action()
-      if (!successMessage) return element.close()
+      const message = await action()
+      if (!message) return element.close()
       setChildren(buttons[0], 'Close')
       buttons[0].focus()
-      return successMessage
+      return message
     }))
   document.body.append(element)
   element.showModal()
+  return element
+}
+
+/**
+ * Asks before a destructive step, and resolves to whether the user has agreed.
+ *
+ * @param {{title: string, text: string, submitLabel: string}} options @returns {Promise<boolean>}
+ */
+export function confirmed(options) {
+  return new Promise((resolve) => {
+    dialog({...options, isDanger: true, action: () => resolve(true)}).addEventListener('close', () => resolve(false))
+  })
 }

@@ -42,16 +42,45 @@ export function formatExact(value, units) {
   return `${value / size} ${unit}`
 }
 
-/** Parses a number with an optional unit. NaN if it is invalid. @param {string} text @param {Units} [units] */
+/**
+ * Parses a number with an optional unit. NaN if it is invalid, such as a fraction of a message or of the smallest unit.
+ *
+ * @param {string} text @param {Units} [units]
+ */
 export function parseAmount(text, units = {}) {
   const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(text.trim().toLowerCase()) ?? []
-  return Math.round(number * (unit ? Object.entries(units).find(([name]) => name.toLowerCase() === unit)?.[1] : 1))
+  const factor = unit ? Object.entries(units).find(([name]) => name.toLowerCase() === unit)?.[1] : 1
+  const value = number * factor
+  if (Number.isInteger(value)) return value
+  return factor > 1 && value > 1 ? Math.round(value) : NaN
+}
+
+/**
+ * Two amounts that a text may mean, if it is ambiguous: languages disagree on whether a comma or a dot separates
+ * thousands, and a bare duration has no obvious unit.
+ *
+ * @param {string} text @param {Units} [units] @returns {[string, string] | undefined}
+ */
+export function ambiguousMeanings(text, units) {
+  const [, integer, separator, digits, unit] = /^(\d+)(?:([.,])(\d+))?( *[a-z]*)$/i.exec(text.trim()) ?? []
+  const mayGroupThousands = digits?.length === 3 && Number(integer) > 0
+  if (separator === ',' || mayGroupThousands) {
+    // A fourth decimal place keeps a fraction such as 1.125 from being ambiguous again.
+    const fraction = String(Number(`${integer}.${digits}`)).replace(/\.\d{3}$/, '$&0')
+    return [fraction + unit, Number(integer + digits) + unit]
+  }
+  if (units === TIME && Number(text) > 0) return [`${Number(text)} s`, `${Number(text)} d`]
 }
 
 /** Formats an age in seconds, rounded down. */
 export function age(seconds) {
   const [unit, size] = Object.entries(TIME).find(([, size]) => seconds >= size) ?? ['s', 1]
   return `${Math.max(0, Math.floor(seconds / size))} ${unit}`
+}
+
+/** Formats a number of messages without rounding it. @param {number} value @returns {string} */
+export function exactMessages(value) {
+  return `${whole.format(value)} ${value === 1 ? 'message' : 'messages'}`
 }
 
 export function plural(value, one, many = `${one}s`) {

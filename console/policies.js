@@ -1,13 +1,14 @@
 // Topic policies: default settings for new topics, by name pattern.
 
-import {request} from './api.js'
+import {RefusedError, request} from './api.js'
 import {badge, button, panel, userText} from './components.js'
 import {h, setChildren} from './dom.js'
-import {dialog, field, input} from './form.js'
+import {dialog, field, input, nameIn} from './form.js'
 import {describeSettings, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 
-/** @typedef {import('./settings.js').Settings & {pattern: string, declared?: boolean}} Policy */
+/** @typedef {import('./settings.js').Settings} Settings */
+/** @typedef {Settings & {pattern: string, declared?: boolean}} Policy */
 
 /** The API refuses to change a declared policy, so this stands in place of its buttons. */
 const DECLARED_HINT = "Change this policy in the nodes' configuration."
@@ -25,14 +26,14 @@ export function policiesPanel() {
       button('Delete…', () => remove(pattern, refresh), {'aria-label': `Delete the policy for ${pattern}`}),
     ]},
   ], ({pattern}) => pattern)
-  const refresh = loader((all) => {
+  const {refresh, feedback} = loader((all) => {
     policies = all
     list.show(all, 'No policies yet. New topics use the server defaults.')
   })
   const top = h('header', {},
     h('p', {class: 'summary'}, 'A new topic starts with the settings of the most specific pattern that matches its name.'),
     button('New policy…', () => edit(undefined, refresh)))
-  return {element: h('div', {class: 'panel'}, top, list.element), refresh}
+  return {element: h('div', {class: 'panel'}, top, list.element, feedback), refresh}
 }
 
 /** The policy for one topic. @param {string} name */
@@ -40,7 +41,7 @@ export function policyPanel(name) {
   let policy
   const content = h('div')
   const change = button('', () => edit(policy, refresh, name.replace(/:[^:]*$/, ':*')), {hidden: true})
-  const refresh = loader((all) => {
+  const {refresh, feedback} = loader((all) => {
     policy = policyOf(name, all)
     change.hidden = Boolean(policy?.declared)
     setChildren(change, policy ? 'Edit policy…' : 'New policy…')
@@ -50,7 +51,7 @@ export function policyPanel(name) {
       settingsList(policy),
       policy.declared && h('p', {class: 'note'}, badge('declared'), ` ${DECLARED_HINT}`))
   })
-  return {element: panel('Policy', change, content), refresh}
+  return {element: panel('Policy', change, content, feedback), refresh}
 }
 
 /** The most specific matching policy. The first level that differs decides: a literal before `*` before `**`. */
@@ -65,9 +66,26 @@ function policyOf(name, policies) {
   return policies.filter(matches).sort((one, other) => rank(one).localeCompare(rank(other)))[0]
 }
 
-/** If a request fails, the last response stays until the next one. @param {(policies: Policy[]) => void} show */
+/**
+ * Loads the policies, one request at a time: a node may wait for its leader. If a request fails, the last response
+ * stays, and `feedback` says why.
+ *
+ * @param {(policies: Policy[]) => void} show
+ */
 function loader(show) {
-  return () => request('GET', '/policies').then(({policies}) => show(policies), () => {})
+  let isWaiting = false
+  const reason = h('p', {class: 'feedback critical', role: 'status'})
+
+  async function refresh() {
+    if (isWaiting) return
+    isWaiting = true
+    const response = await request('GET', '/policies').catch((error) => error)
+    isWaiting = false
+    setChildren(reason, response instanceof RefusedError && response.message)
+    if (!(response instanceof Error)) show(response.policies)
+  }
+
+  return {refresh, feedback: h('div', {class: 'pages'}, reason)}
 }
 
 function edit(policy, onSuccess, suggested) {
@@ -75,15 +93,28 @@ function edit(policy, onSuccess, suggested) {
   const settings = settingsFields('policy', policy)
   dialog({
     title: policy ? 'Edit policy' : 'New policy',
-    text: 'The policy applies to topics that are created from now on. Existing topics are not changed.',
+    text: 'The policy applies to topics that are created from now on. Existing topics are not changed. Clear a field to reset it to its default.',
     fields: [field('Pattern', pattern, '* matches one level of a name, and a final ** matches all remaining levels.'), settings.element],
     submitLabel: 'Save',
     async action() {
-      const others = policy ? [] : (await request('GET', '/policies')).policies
-      if (others.some((other) => other.pattern === pattern.value && !other.declared)) throw new Error('This pattern already has a policy. Edit that one instead.')
-      return onSuccess(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
+      const changes = settings.read()
+      const name = nameIn(pattern)
+
+      // PUT replaces the whole policy, which somebody else may have changed since the form was opened.
+      const current = (await request('GET', '/policies')).policies.find((each) => each.pattern === name)
+      if (policy && !current) throw new Error('This policy was deleted in the meantime.')
+      if (!policy && current && !current.declared) throw new Error('This pattern already has a policy. Edit that one instead.')
+
+      await request('PUT', pathOf(name), {body: JSON.stringify(policy ? merged(current, changes) : changes)})
+      await onSuccess()
     },
   })
+}
+
+/** The body that sets a policy with some settings changed. @param {Policy} policy @param {Settings} changes @returns {Settings} */
+function merged(policy, changes) {
+  const readOnly = {pattern: undefined, declared: undefined, warning: undefined}
+  return {...policy, ...readOnly, ...changes, retention: {...policy.retention, ...changes.retention}}
 }
 
 function remove(pattern, onSuccess) {

@@ -3,7 +3,7 @@
 import {request, topicPath} from './api.js'
 import {button, panel} from './components.js'
 import {h} from './dom.js'
-import {field, form, input} from './form.js'
+import {field, form, input, nameIn} from './form.js'
 import {escapeControls} from './format.js'
 import {jsonFields, prettyPrint} from './json.js'
 
@@ -36,9 +36,9 @@ export function publishPanel(name) {
     } catch {
       throw new Error(`This is not JSON. Put text in quotes: ${JSON.stringify(value.value)}`)
     }
-    const pairs = new Map([...headers.children].map(({children: [header, text]}) => [header.value, text.value]))
+    const pairs = new Map([...headers.children].map(({children: [header, text]}) => [nameIn(header), text.value]))
     if (pairs.size < headers.childElementCount) throw new Error('Two headers have the same name.')
-    const rest = JSON.stringify({headers: Object.fromEntries(pairs), type: type.value || undefined, key: key.value || undefined})
+    const rest = JSON.stringify({headers: Object.fromEntries(pairs), type: nameIn(type) || undefined, key: key.value || undefined})
     const {id} = await request('POST', topicPath(name), {body: `{"value": ${value.value}, ${rest.slice(1)}`})
     return `Stored as ${id}.`
   }
@@ -49,7 +49,7 @@ export function publishPanel(name) {
     fill(json) {
       const message = JSON.parse(json)
       value.value = escapeControls(prettyPrint(jsonFields(json).get('value')))
-      type.value = message.type ?? ''
+      type.value = type.defaultValue = message.type ?? ''
       key.value = ''
       headers.replaceChildren()
       for (const pair of Object.entries(message.headers)) addHeader(...pair)

@@ -3,7 +3,7 @@
 import {RefusedError, request} from './api.js'
 import {badge, button, heading, userLink, userText} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
-import {dialog, input} from './form.js'
+import {dialog, input, nameIn} from './form.js'
 import {age, count, dateTime, plural} from './format.js'
 import {revokeButton} from './revoke.js'
 import {table} from './table.js'
@@ -51,7 +51,7 @@ export function revocationsView() {
 
   function draw() {
     if (!revocations) return
-    const matches = revocations.filter((revocation) => nameOf(revocation).includes(filter.value))
+    const matches = revocations.filter((revocation) => nameOf(revocation).includes(nameIn(filter)))
     const all = plural(revocations.length, 'revocation')
     setChildren(summary, filter.value ? `${count(matches.length)} of ${all}` : `${all} in the cluster`)
     setAttributes(note, {hidden: matches.length <= ROWS_MAX})

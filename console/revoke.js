@@ -2,7 +2,8 @@
 
 import {request, session} from './api.js'
 import {button} from './components.js'
-import {dialog, field, input} from './form.js'
+import {dialog, field, input, nameIn} from './form.js'
+import {plural} from './format.js'
 
 /** A button for this user, or for any. @param {string} [user] @param {() => Promise<void>} [onSuccess] */
 export function revokeButton(user, onSuccess) {
@@ -18,13 +19,25 @@ function revoke(user, onSuccess) {
     fields: [field('User', subject, 'The subject of their tokens.')],
     submitLabel: 'Revoke',
     isDanger: true,
-    successMessage: 'Revoked.',
     async action() {
       if (await isAuthDisabled()) throw new Error('This node does not require tokens, so there are none to revoke.')
-      await request('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})
+      const name = nameIn(subject)
+      // The revocation ends the streams, so they are counted first. It must happen even if they can't be.
+      const streams = await request('GET', `/cluster/streams?${new URLSearchParams({user: name})}`).catch(() => undefined)
+      await request('POST', '/revocations', {body: JSON.stringify({subject: name})})
       await onSuccess?.()
+      return `Revoked. ${streamsText(streams)}`
     },
   })
+}
+
+/** @param {{streams: object[], next?: string, unanswered: number[]}} [page] The user's streams. @returns {string} */
+function streamsText(page) {
+  if (!page) return "The user's streams could not be counted."
+  const {streams, next, unanswered} = page
+  const isComplete = !next && unanswered.length === 0
+  if (streams.length > 0) return `The user had ${isComplete ? '' : 'at least '}${plural(streams.length, 'open stream')}.`
+  return isComplete ? 'The user had no open streams. If you expected some, check the name.' : 'The user had no open streams on the nodes that answered.'
 }
 
 /** A page without a token may be signed in by a cookie, so it tries an admin route without credentials. */

@@ -2,8 +2,8 @@
 
 import {userText} from './components.js'
 import {h} from './dom.js'
-import {field, input} from './form.js'
-import {SIZE, TIME, parseAmount, formatExact, plural} from './format.js'
+import {field, input, nameIn} from './form.js'
+import {SIZE, TIME, ambiguousMeanings, parseAmount, formatExact, plural} from './format.js'
 
 /**
  * @typedef {{retention?: {maxMessages?: number, maxBytes?: number, maxAgeSeconds?: number},
@@ -13,10 +13,9 @@ import {SIZE, TIME, parseAmount, formatExact, plural} from './format.js'
 
 const ON_OFF = {on: true, off: false}
 
-/**
- * A setting is one of its `choices`, a name, or an amount. `unset` is the text of one that a response leaves out.
- * A policy is replaced whole, so it would lose a setting that is missing here.
- */
+const RETENTION_KEYS = ['maxMessages', 'maxBytes', 'maxAgeSeconds']
+
+/** A setting is one of its `choices`, a name, or an amount. `unset` is the text of one that a response leaves out. */
 const SETTINGS = [
   {key: 'maxMessages', label: 'Max messages', example: '1000, or 0 to keep none'},
   {key: 'maxBytes', label: 'Max size', example: '16 MiB', units: SIZE},
@@ -47,8 +46,8 @@ export function settingsList(settings) {
 }
 
 /**
- * Fields for settings. `read` returns them for a request: all of them for a policy, which is replaced whole, and only
- * the changed ones for a topic, so that concurrent changes are preserved.
+ * Fields for settings. `read` returns only the changed ones, so that concurrent changes are preserved. A setting that
+ * was reset to its default is `undefined`.
  *
  * @param {'topic' | 'policy'} kind @param {Settings} [current]
  */
@@ -59,15 +58,18 @@ export function settingsFields(kind, current) {
       ? h('select', {}, !isChange && h('option', {value: ''}, 'default'), ...Object.keys(setting.choices).map((text) => h('option', {}, text)))
       : input({required: isChange && !setting.isName, placeholder: isChange ? setting.isName && 'none' : 'default'})
     control.value = current ? textOf(setting, current) : ''
-    return {...setting, control, before: isChange ? control.value : ''}
+    return {...setting, control, before: control.value}
   })
   return {
     element: h('div', {class: 'pairs'}, ...fields.map(({label, control, example}) => field(label, control, example && `Such as ${example}`))),
     /** @returns {Settings} */
     read() {
-      const changed = fields.filter(({control, before}) => control.value.trim() !== before)
-      const {maxMessages, maxBytes, maxAgeSeconds, ...rest} = Object.fromEntries(changed.map((each) => [each.key, valueOf(each)]))
-      return {retention: {maxMessages, maxBytes, maxAgeSeconds}, ...rest}
+      const changes = {retention: {}}
+      for (const each of fields.filter(({control, before}) => control.value !== before && control.value.trim() !== before)) {
+        const owner = RETENTION_KEYS.includes(each.key) ? changes.retention : changes
+        owner[each.key] = valueOf(each)
+      }
+      return changes
     },
   }
 }
@@ -81,10 +83,15 @@ function textOf({key, choices, units, unset = ''}, settings) {
 
 function valueOf({key, label, example, choices, isName, units, unset, control}) {
   if (choices) return choices[control.value]
-  if (isName) return control.value.trim() || null
+  if (isName) return nameIn(control) || null
+  if (!control.required && !control.value.trim()) return undefined
   if (unset === 'never' && /^ *never *$/i.test(control.value)) return null
+
+  const meanings = ambiguousMeanings(control.value, units)
   const value = parseAmount(control.value, units)
-  if (Number.isSafeInteger(value)) return value
+  if (!meanings && Number.isSafeInteger(value)) return value
+
   control.focus()
+  if (meanings) throw new Error(`“${label}”: ${control.value.trim()} could mean ${meanings.join(' or ')}. Write the one that you mean.`)
   throw new Error(`“${label}” takes a value such as ${example}.`)
 }

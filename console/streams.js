@@ -2,7 +2,7 @@
 
 import {badge, button, toggleGroup, heading, topicLink, userLink, userText} from './components.js'
 import {Rows, h, setAttributes, setChildren} from './dom.js'
-import {input} from './form.js'
+import {input, nameIn} from './form.js'
 import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
 import {revokeButton} from './revoke.js'
@@ -33,7 +33,7 @@ export function streamsView() {
   })
   const inputs = ['user', 'topic'].map((name) => input({
     type: 'search', 'aria-label': `Filter by ${name}`, placeholder: `Exact ${name} name`,
-    oninput: ({target}) => filterBy({[name]: target.value.trim()}),
+    oninput: ({target}) => filterBy({[name]: nameIn(target)}),
   }))
   const missing = h('p', {class: 'feedback warning', role: 'status'})
   const streams = streamsTable({name: 'Actions', kind: 'actions', cell: ({user}) => user && revokeButton(user)})

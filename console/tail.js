@@ -12,12 +12,10 @@ const RETRY_MS = 1_000
  * `state(name, errorMessage)` when the connection state changes.
  */
 export async function follow(name, start, signal, handlers) {
-  // As a pattern where possible: a stream that names a topic would make the operator a presence member.
-  const query = new URLSearchParams({[name.includes('*') ? 'topic' : 'match']: name, ...start})
   let lastEventId
   while (!signal.aborted) {
     try {
-      for await (const event of events(`${session.url}/sse?${query}`, {signal, lastEventId})) {
+      for await (const event of events(streamUrl(name, start), {signal, lastEventId})) {
         if (signal.aborted) return
         lastEventId = event.id ?? lastEventId
         if (event.event === 'repl.ready') handlers.state('live')
@@ -31,4 +29,23 @@ export async function follow(name, start, signal, handlers) {
     handlers.state('reconnecting')
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
+}
+
+/**
+ * How many of a topic's messages are older than this, by the cluster's clock. Throws if they can't be read.
+ *
+ * @param {{name: string, firstSeq: number, messages: number}} topic @param {number} seconds @returns {Promise<number>}
+ */
+export async function countOlder({name, firstSeq, messages}, seconds) {
+  for await (const {event, data} of events(streamUrl(name, {after: `${seconds}s`}))) {
+    if (event === 'repl.ready') return messages
+    if (!event?.startsWith('repl.')) return Math.min(JSON.parse(data).seq - firstSeq, messages)
+  }
+  throw new Error('The stream has ended.')
+}
+
+/** @param {string} name @param {{after: string} | {tail: number}} start @returns {string} */
+function streamUrl(name, start) {
+  // As a pattern where possible: a stream that names a topic would make the operator a presence member.
+  return `${session.url}/sse?${new URLSearchParams({[name.includes('*') ? 'topic' : 'match']: name, ...start})}`
 }

@@ -1,10 +1,10 @@
 // One topic: its metrics, messages, settings, policy (defaults by name pattern) and presence members.
 
-import {request, topicPath} from './api.js'
+import {RefusedError, request, topicPath} from './api.js'
 import {button, heading, highlightJson, panel, tabs, tile, userLink, userText} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
-import {dialog} from './form.js'
-import {bytes, count, dateTime, plural, rate} from './format.js'
+import {confirmed, dialog} from './form.js'
+import {TIME, bytes, count, dateTime, exactMessages, formatExact, plural, rate} from './format.js'
 import {messagesPanel} from './messages.js'
 import {pages} from './pages.js'
 import {policyPanel} from './policies.js'
@@ -13,7 +13,11 @@ import {revokeButton} from './revoke.js'
 import {rates} from './series.js'
 import {settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
+import {countOlder} from './tail.js'
 import {createTopic} from './topics.js'
+
+/** @typedef {import('./settings.js').Settings} Settings */
+/** @typedef {Settings & {name: string, messages: number, bytes: number, firstSeq: number}} Topic */
 
 const MEMBERS_PAGE = 50
 
@@ -23,7 +27,9 @@ export function topicView(name) {
   let topic
   let readAt
   let isCounting = false
+  let isLoading = false
   const summary = h('p', {class: 'summary'})
+  const feedback = h('p', {class: 'feedback critical', role: 'status'})
   const tiles = ['Messages / s', 'Retained', 'Size', 'Streams'].map((label) => tile(label))
   const [rateTile, retainedTile, sizeTile, streamsTile] = tiles
   const stats = h('dl', {class: 'tiles'}, ...tiles.map(({element}) => element))
@@ -31,7 +37,7 @@ export function topicView(name) {
   const messages = messagesPanel(name, publish.fill)
   const [policy, members, currentSettings] = [policyPanel(name), membersPanel(path), h('div')]
   const create = button('Create…', () => createTopic(name), {class: 'primary', hidden: true})
-  const remove = button('Delete…', () => deleteTopic(name), {hidden: true})
+  const remove = button('Delete…', () => deleteTopic(topic), {hidden: true})
   const edit = button('Edit settings…', () => editTopic(topic, show), {hidden: true})
   const settings = h('div', {class: 'halves'}, panel('Settings', edit, currentSettings), policy.element)
 
@@ -49,7 +55,7 @@ export function topicView(name) {
 
   function refreshSection() {
     if (!settings.hidden) policy.refresh()
-    if (!members.element.hidden) members.refresh(topic)
+    if (!members.element.hidden && readAt !== undefined) members.refresh(topic)
   }
 
   /**
@@ -69,7 +75,7 @@ export function topicView(name) {
   return {
     title: name,
     content: [
-      h('a', {class: 'back', href: '#/topics'}, 'All topics'), heading(name, summary, create, remove), stats,
+      h('a', {class: 'back', href: '#/topics'}, 'All topics'), heading(name, summary, create, remove), feedback, stats,
       ...tabs({Messages: h('div', {class: 'columns'}, messages.element, publish.element), Settings: settings, Members: members.element}, refreshSection),
     ],
     close: messages.close,
@@ -77,7 +83,16 @@ export function topicView(name) {
       let newest = topics.find((each) => each.name === name)
       const ownStreams = newest?.subscribers
       // The node's status samples contain only some of the topics.
-      if (!newest && topicCount > topics.length) newest = await request('GET', path).catch(({status}) => (status === 404 ? undefined : topic))
+      if (!newest && topicCount > topics.length) {
+        // One request at a time: a node may wait for its leader.
+        if (isLoading) return
+        isLoading = true
+        newest = await request('GET', path).catch((error) => (error.status === 404 ? undefined : error))
+        isLoading = false
+      }
+      setChildren(feedback, newest instanceof RefusedError && newest.message)
+      if (newest instanceof Error) return refreshSection()
+
       if (newest) {
         rateTile.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in total`)
         countStreams(cluster.node, ownStreams)
@@ -111,20 +126,56 @@ function membersPanel(path) {
 }
 
 function editTopic(topic, onSuccess) {
+  const path = topicPath(topic.name)
   const settings = settingsFields('topic', topic)
   dialog({
     title: 'Edit settings',
     text: 'The topic keeps its newest messages within all of these limits. Lowering a limit permanently deletes the messages that no longer fit.',
     fields: [settings.element],
     submitLabel: 'Save',
-    action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(onSuccess),
+    async action() {
+      const changes = settings.read()
+      // The topic may have changed since the form was opened.
+      const losses = await lossesOf(await request('GET', path), changes)
+      const question = {title: 'Delete messages?', text: `${losses.join(' ')} This can't be undone.`, submitLabel: 'Delete messages'}
+      if (losses.length > 0 && !(await confirmed(question))) throw new Error('Nothing was changed.')
+      onSuccess(await request('PATCH', path, {body: JSON.stringify(changes)}))
+    },
   })
 }
 
-function deleteTopic(name) {
+/**
+ * A sentence for each change that deletes messages of a topic.
+ *
+ * @param {Topic} topic @param {Settings} changes @returns {Promise<string[]>}
+ */
+async function lossesOf(topic, {retention: {maxMessages, maxBytes, maxAgeSeconds}, expireAfterSeconds}) {
+  if (topic.messages === 0) return []
+  const all = exactMessages(topic.messages)
+  const share = (number) => `${number.toLocaleString('en')} of ${all}`
+  const losses = []
+
+  if (maxMessages < topic.messages) losses.push(`“Max messages” deletes ${share(topic.messages - maxMessages)}.`)
+  if (maxBytes < topic.bytes) losses.push(`“Max size” deletes the oldest of ${all}, until their ${bytes(topic.bytes)} fit into ${bytes(maxBytes)}.`)
+
+  // The node rejects an age of 0.
+  if (maxAgeSeconds > 0 && maxAgeSeconds < topic.retention.maxAgeSeconds) {
+    const older = await countOlder(topic, maxAgeSeconds).catch(() => undefined)
+    if (older === undefined) losses.push(`“Max age” deletes those of ${all} that are older than ${formatExact(maxAgeSeconds, TIME)}.`)
+    if (older > 0) losses.push(`“Max age” deletes ${share(older)}.`)
+  }
+
+  if (expireAfterSeconds && expireAfterSeconds < (topic.expireAfterSeconds ?? Infinity)) {
+    losses.push(`The topic is deleted with its ${all} once it has been idle for ${formatExact(expireAfterSeconds, TIME)}.`)
+  }
+  return losses
+}
+
+/** @param {Topic} topic */
+function deleteTopic({name, messages}) {
   dialog({
     title: ['Delete ', userText(name), '?'],
-    text: 'Its messages will be permanently deleted on all nodes. Subscribers are notified.',
+    text: `The topic and its ${exactMessages(messages)} will be permanently deleted on all nodes. Subscribers are notified.`,
     submitLabel: 'Delete',
     isDanger: true,
     async action() {

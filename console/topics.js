@@ -3,7 +3,7 @@
 import {request} from './api.js'
 import {badge, button, heading, meter, tabs, topicHref, topicLink} from './components.js'
 import {h, setChildren} from './dom.js'
-import {dialog, field, input} from './form.js'
+import {dialog, field, input, nameIn} from './form.js'
 import {bytes, count, plural, rate} from './format.js'
 import {pages} from './pages.js'
 import {policiesPanel} from './policies.js'
@@ -69,7 +69,7 @@ export function topicsView() {
   }
 
   function applyFilter() {
-    query = filter.value
+    query = nameIn(filter)
     if (!sample) return
     if (hasMore()) list.restart()
     else showSample()
@@ -141,7 +141,7 @@ export function createTopic(suggested) {
     fields: [field('Name', name), settings.element],
     submitLabel: 'Create',
     async action() {
-      const topic = await request('POST', '/topics', {body: JSON.stringify({name: name.value, ...settings.read()})})
+      const topic = await request('POST', '/topics', {body: JSON.stringify({name: nameIn(name), ...settings.read()})})
       location.hash = topicHref(topic.name)
     },
   })

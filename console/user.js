@@ -4,7 +4,7 @@
 import {request} from './api.js'
 import {badge, heading, panel, userText, withInlineCode} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
-import {field, input} from './form.js'
+import {field, input, nameIn} from './form.js'
 import {dateTime, inLocalTime, plural} from './format.js'
 import {statusIcon} from './health.js'
 import {revokeButton} from './revoke.js'
@@ -49,7 +49,7 @@ export function userView() {
   /** @param {Event} event */
   function ask(event) {
     event.preventDefault()
-    question = new URLSearchParams([user, message, topic].map(({name, value}) => [name, value.trim()]).filter(([, value]) => value))
+    question = new URLSearchParams([user, message, topic].map((control) => [control.name, nameIn(control)]).filter(([, value]) => value))
     history.pushState(null, '', `#/users?${question}`)
     report.hide()
     load()
