@@ -14,6 +14,7 @@ import httpx
 PROGRAM = os.environ.get("PROGRAM") or str(Path(__file__).parents[3] / "target/debug/repl")
 
 # In seconds. Only a test that fails waits so long.
+FAILED = "The writer has failed."
 WAIT = 120
 
 http = httpx.Client(timeout=WAIT, trust_env=False)

@@ -10,7 +10,7 @@ import anyio
 import httpx
 import pytest
 from adapters import PATIENT, Blocking
-from nodes import WAIT, forward, sockets, until
+from nodes import FAILED, WAIT, forward, sockets, until
 from providers import CALLS, EVENTS
 from repl_broker import AsyncClient, _pipe, sign_token
 
@@ -30,7 +30,7 @@ def test_ctrl_c_ends_the_topic_as_failed(node, topic):
         with pytest.raises(KeyboardInterrupt):
             client.pipe(topic, source())
         until(lambda: len(node.values(topic)) == 2)
-    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 def test_a_cancelled_task_ends_the_topic_as_failed(node, topic):
@@ -48,7 +48,7 @@ def test_a_cancelled_task_ends_the_topic_as_failed(node, topic):
                 await task
 
     asyncio.run(main())
-    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 @pytest.mark.parametrize("is_cancelled_before", [False, True])
@@ -65,7 +65,7 @@ def test_a_pipe_that_outlives_its_event_loop_has_failed(node, topic, is_cancelle
         return task
 
     asyncio.run(main())
-    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 @types.coroutine
@@ -109,7 +109,7 @@ def test_a_pipe_that_is_cancelled_at_any_await_ends_its_topic_and_leaks_nothing(
             for step in itertools.count():
                 was_cancelled = await cancel(step, job(f"{topic}:{step}", sdk))
                 pieces, cause = node.outcome(f"{topic}:{step}")
-                assert cause == "cancelled: the writer was interrupted" or (not cause and len(pieces) == count)
+                assert cause == FAILED or (not cause and len(pieces) == count)
                 await asyncio.to_thread(until, lambda: sockets() <= before)
                 await until_alone()
                 if not was_cancelled:
@@ -210,7 +210,7 @@ def test_a_pipe_that_is_cancelled_while_its_node_hangs_ends_its_topic(node, topi
         assert asyncio.all_tasks() == {asyncio.current_task()}
 
     asyncio.run(main())
-    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 def test_a_pipe_whose_task_is_collected_ends_its_topic(node, topic):

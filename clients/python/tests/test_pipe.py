@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 from adapters import Blocking
-from nodes import WAIT, forward, http, until
+from nodes import FAILED, WAIT, forward, http, until
 from repl_broker import Client, NewMessage, PipeResult, RefusedError, ReplError, UnavailableError
 from repl_broker._sse import Parser
 
@@ -76,6 +76,9 @@ def test_a_case_of_all_writers(connect, node_with_limit, topic, caplog, case):
             pipe()
     elif case["outcome"] == "whole":
         assert pipe() == PipeResult(stopped=False)
+    elif "cause" in case:
+        with pytest.raises(ReplError, match=case["cause"]):
+            pipe()
     else:
         assert pipe() == PipeResult(stopped=True, reason=case["outcome"]) != PipeResult(stopped=True)
         assert node.values(topic) == [message["value"] for message in before]
@@ -132,11 +135,14 @@ def test_a_value_that_is_a_stream_is_read_in_its_place(connect, node, topic, kin
 
 def test_of_several_writers_one_answer_stays(node, topic):
     def write(name):
-        return client.pipe(topic, [*range(50), *(f"{name}{n}" for n in range(50))])
+        try:
+            return client.pipe(topic, [*range(50), *(f"{name}{n}" for n in range(50))]).reason
+        except ReplError as error:
+            return error.code
 
     with Blocking(node.url) as client, ThreadPoolExecutor() as threads:
         results = dict(zip("abc", threads.map(write, "abc"), strict=True))
-    [winner] = (name for name, result in results.items() if result.reason != "lost")
+    [winner] = (name for name, reason in results.items() if reason not in ("lost", "topic-used"))
     assert node.outcome(topic) == ([*range(50), *(f"{winner}{n}" for n in range(50))], None)
 
 
@@ -163,9 +169,9 @@ def test_an_answer_fails_if_its_parts_are_refused_too(node, topic):
         return httpx.Response(413) if len(request.content) > 1_000 else forward(request)
 
     client = Client(node.url, http=httpx.Client(transport=httpx.MockTransport(proxy)))
-    with client, pytest.raises(RefusedError, match="413") as failure:
+    with client, pytest.raises(RefusedError, match="413"):
         client.pipe(topic, [1, "x" * 30_000, 2])
-    assert node.outcome(topic) == ([1], str(failure.value))
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 def test_a_batch_is_halved_until_it_passes_a_proxy(node, topic):
@@ -184,9 +190,9 @@ def test_pieces_that_may_be_stored_are_sent_again_before_the_failed_end(connect,
         if next(responses) == 0:
             raise httpx.ReadError("lost")
 
-    with pytest.raises(UnavailableError) as failure:
+    with pytest.raises(UnavailableError):
         connect(node.url, lose_the_first).pipe(topic, [1], patience=0)
-    assert node.outcome(topic) == ([1], str(failure.value))
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 @pytest.mark.parametrize("status", [401, 413])
@@ -201,11 +207,11 @@ def test_a_writer_does_not_lose_against_a_piece_whose_acknowledgement_it_has_mis
 
     requests, piece = itertools.count(), "x" * 30_000
     client = Client(node.url, http=httpx.Client(transport=httpx.MockTransport(proxy)))
-    with client, pytest.raises(RefusedError, match=f"status-{status}") as failure:
+    with client, pytest.raises(RefusedError, match=f"status-{status}"):
         client.pipe(topic, [piece])
     assert node.values(topic)[0] == piece
     if status == 401:
-        assert node.outcome(topic) == ([piece], str(failure.value))
+        assert node.outcome(topic) == ([piece], FAILED)
 
 
 def test_the_refusal_of_a_provider_is_not_quoted(client, node, topic):
@@ -226,19 +232,19 @@ def test_a_connection_to_a_provider_that_breaks_is_a_failure(client, node, topic
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as threads:
         listener.settimeout(WAIT)
         threads.submit(serve, listener)
-        with pytest.raises(ReplError, match="source-failed: the response can't be read") as failure:
+        with pytest.raises(ReplError, match="source-failed: the response can't be read"):
             client.pipe(topic, client.get(f"http://127.0.0.1:{listener.getsockname()[1]}"))
-    assert node.outcome(topic) == (["a"], str(failure.value))
+    assert node.outcome(topic) == (["a"], FAILED)
 
 
 def test_what_the_source_raises_ends_the_topic_after_its_pieces(client, node, topic):
     def source():
         yield 1
-        raise OSError("é" * 5_000)
+        raise OSError("password=1")
 
-    with pytest.raises(OSError, match="é"):
+    with pytest.raises(OSError, match="password=1"):
         client.pipe(topic, source())
-    assert node.outcome(topic) == ([1], "é" * 1_000)
+    assert node.outcome(topic) == ([1], FAILED)
 
 
 @pytest.mark.parametrize(
@@ -247,9 +253,9 @@ def test_what_the_source_raises_ends_the_topic_after_its_pieces(client, node, to
     ids=["refused", "too large", "no JSON"],
 )
 def test_nothing_is_stored_after_a_piece_that_fails(client, node, topic, piece, kind):
-    with pytest.raises(kind) as failure:
+    with pytest.raises(kind):
         client.pipe(topic, [1, 2, piece, 4])
-    assert node.outcome(topic) == ([1, 2], str(failure.value))
+    assert node.outcome(topic) == ([1, 2], FAILED)
 
 
 def test_somebody_who_ends_the_topic_stops_an_endless_source(client, node, topic):
@@ -279,10 +285,10 @@ def test_a_pipe_notices_that_its_topic_was_deleted(client, node, topic, rest):
         node.request("DELETE", f"/topics/{topic}")
         yield from rest
 
-    with pytest.raises(ReplError, match="topic-deleted") as failure:
+    with pytest.raises(ReplError, match="topic-deleted"):
         client.pipe(topic, source())
     # Without another piece, only the acknowledgement of the final message shows it.
-    assert node.outcome(topic) == (rest, str(failure.value) if rest else None)
+    assert node.outcome(topic) == (rest, FAILED if rest else None)
 
 
 def test_a_source_that_meets_another_ended_topic_has_failed(client, node, topic):
@@ -292,4 +298,4 @@ def test_a_source_that_meets_another_ended_topic_has_failed(client, node, topic)
 
     with pytest.raises(RefusedError):
         client.pipe(topic, source())
-    assert node.outcome(topic) == ([1], "topic-ended: another one")
+    assert node.outcome(topic) == ([1], FAILED)

@@ -8,7 +8,7 @@ import pytest
 from django.conf import settings
 from django.http import StreamingHttpResponse
 from nodes import PROGRAM, WAIT, forward, free_ports, until
-from repl_broker import AsyncClient, Client, sign_token
+from repl_broker import AsyncClient, Client, NewMessage, sign_token
 from repl_broker.testing import start_broker
 
 CASES = json.loads((Path(__file__).parents[3] / "tests/answers/responses.json").read_text())
@@ -59,6 +59,15 @@ def test_a_response_ends_after_an_id_that_lies_between_its_last_two_messages(cli
     assert values_of(client.response(topic, after=between).body) == []
 
 
+def test_a_response_logs_what_the_token_function_raises_and_does_not_tell_the_reader(connect, node, topic, caplog):
+    def token():
+        raise OSError("password=1")
+
+    reply = connect(node.url, token=token).response(topic, patience=0)
+    assert (reply.status, json.loads(b"".join(reply.body))["detail"]) == (503, "The broker can't be reached.")
+    assert "was interrupted" in caplog.text
+
+
 def test_a_response_continues_on_another_node(connect, cluster, topic):
     client = connect([node.url for node in cluster])
     client.publish(topic, "a")
@@ -79,7 +88,8 @@ def test_a_cut_that_looks_like_the_end_is_resumed(node, topic):
         return response
 
     with Client(node.url, http=httpx.Client(transport=httpx.MockTransport(truncate))) as client:
-        client.pipe(topic, "abc")
+        heartbeat = NewMessage("", headers={"repl.part": "1/2"})
+        client.pipe(topic, [*"abc", heartbeat, heartbeat])
         assert values_of(client.response(topic, patience=WAIT).body) == ["a", "b", "c"]
 
 

@@ -1,8 +1,9 @@
 import asyncio
 import re
+from urllib.parse import quote
 
 import pytest
-from nodes import WAIT
+from nodes import FAILED, WAIT, until
 from repl_broker import AsyncClient
 
 
@@ -98,12 +99,38 @@ def test_a_run_outlives_a_cancelled_request_and_closing_waits_for_it(with_client
     assert with_client(lambda client: values_of(client.run_of("ada", 7, prefix=topic))) == ["a"]
 
 
-def test_the_exception_of_a_source_reaches_the_readers_and_the_log(with_client, topic, caplog):
+def test_the_exception_of_a_source_reaches_the_log_and_the_readers_learn_only_of_the_failure(
+    with_client, topic, caplog
+):
     async def work(client):
         run = client.run_of("ada", 7, prefix=topic)
         await run.start(lambda: {}["messages"])
-        assert "messages" in (await values_of(run))[0]
+        text = "".join(await values_of(run))
+        assert FAILED in text
+        assert "messages" not in text
 
     with_client(work)
     [record] = caplog.records
     assert (record.message, record.exc_info[0]) == (f"the run '{topic}:ada%3A7' has failed", KeyError)
+
+
+def test_a_silent_source_publishes_heartbeats_which_no_reader_gets(with_client, node, topic):
+    large = "x" * 100_000
+
+    async def work(client):
+        async def until_stored(count):
+            await asyncio.to_thread(until, lambda: len(node.messages(quote(run.topic))) >= count)
+
+        async def source():
+            await until_stored(1)
+            yield large
+            await until_stored(14)
+            yield "b"
+
+        run = client.run_of("ada", 7, prefix=topic)
+        # The claim's setting gives the interval. The run's own topic then can't end on a busy machine.
+        await client.set_policy(f"{run.topic}%3Aclaim", auto_create=True, end_after_seconds=1)
+        await run.start(source)
+        assert await values_of(run) == [large, "b"]
+
+    with_client(work)

@@ -12,7 +12,7 @@ import anthropic
 import httpx
 import pytest
 from adapters import PATIENT, Blocking
-from nodes import until
+from nodes import FAILED, until
 from providers import CALLS, EVENTS, WORDS, read_back
 from repl_broker import AsyncClient, ReplError
 
@@ -98,7 +98,7 @@ STREAMS = {
 def check_fails(node, topic, cause, pipe):
     with pytest.raises((ReplError, TypeError), match=cause) as failure:
         pipe()
-    assert node.outcome(topic)[1] == str(failure.value)
+    assert node.outcome(topic)[1] == (FAILED if failure.type is TypeError else str(failure.value))
 
 
 @every_api

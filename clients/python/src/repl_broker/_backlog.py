@@ -12,17 +12,21 @@ from dataclasses import replace
 from itertools import islice, takewhile
 from typing import NamedTuple
 
+from ._errors import ReplError
 from ._json import Codec
 from ._messages import NewMessage
 from ._parts import split, text_of
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, line_of, message_of
-from ._sdk import without_response_body
+from ._sdk import failure_reported_by
 
 # The highest `--message-bytes-max` that a node can have.
 LINE_BYTES_MAX = 1024 * 1024
 
 # The maximum length of the error text in a topic's final message.
 CAUSE_CHARS_MAX = 1_000
+
+# What readers get in place of an exception's text. A node uses the same words.
+WRITER_FAILED = "The writer has failed."
 
 
 class Entry(NamedTuple):
@@ -147,8 +151,7 @@ class Backlog:
     def _add_final(self, key: str, error: Exception | None) -> None:
         final = NewMessage(None, key=key, end=True)
         if error is not None:
-            cause = (str(without_response_body(error)) or type(error).__name__)[:CAUSE_CHARS_MAX]
-            final = replace(final, value=cause.encode(errors="replace").decode(), headers={"repl.end": "failed"})
+            final = replace(final, value=_cause_of(error), headers={"repl.end": "failed"})
 
         self._extend([self._entry_of(final)])
         self.error = error
@@ -157,3 +160,11 @@ class Backlog:
     def _entry_of(self, message: NewMessage) -> Entry:
         line = line_of(self._codec, message)
         return Entry(line, len(line.json))
+
+
+def _cause_of(error: Exception) -> str:
+    """What readers are told of an error. The text of an exception may hold secrets, so it is never passed on."""
+    reported = error if isinstance(error, ReplError) else failure_reported_by(error)
+    if not reported or reported.code != "source-failed" or reported.__cause__:
+        return WRITER_FAILED
+    return str(reported)[:CAUSE_CHARS_MAX].encode(errors="replace").decode()

@@ -146,7 +146,8 @@ class Client:
         """Publishes a stream of chunks, such as an LLM response, to a topic, in order and exactly once.
 
         Afterwards, `pipe` closes the source, and ends the topic with a final message whose value is `None`. After a
-        failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
+        failure, the final message has the header `"repl.end": "failed"`. Readers learn the cause only if the source's
+        own events have shown it, and never get the text of an exception.
 
         If somebody else ends the topic or writes a different response to it, `pipe` closes the source at the next
         chunk, and returns a result with `stopped=True`.
@@ -165,7 +166,8 @@ class Client:
 
         Raises:
             ReplError: The source is truncated or reports an error (`source-failed`), the topic was deleted while `pipe`
-                was running (`topic-deleted`), or a chunk could not be stored.
+                was running (`topic-deleted`), it has ended with another response (`topic-used`), or a chunk could not
+                be stored.
             TypeError: `pipe` doesn't support this kind of source. The error message says what to pass instead.
             Exception: Any exception that the source raises.
         """

@@ -15,6 +15,7 @@ from ._io import Background
 from ._messages import Acknowledgement
 from ._patience import DefaultPatience, Patience
 from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post_once
+from ._request import request
 from ._session import Attempts, Session, log
 from ._source import read_into
 
@@ -56,7 +57,12 @@ Outcome: TypeAlias = PipeResult | Exception
 
 
 async def pipe(session: Session, topic: str, source: object, patience: float, *, append: bool, sse: bool) -> PipeResult:
-    backlog = Backlog(session.codec, append=append)
+    return await pipe_through(Backlog(session.codec, append=append), session, topic, source, patience, sse=sse)
+
+
+async def pipe_through(
+    backlog: Backlog, session: Session, topic: str, source: object, patience: float, *, sse: bool
+) -> PipeResult:
     writer = Writer(session, topic, backlog)
     background = session.io.start(writer.run(patience))
 
@@ -78,8 +84,19 @@ async def pipe(session: Session, topic: str, source: object, patience: float, *,
     if not writer.outcome.stopped and not backlog.piece_count:
         log.warning("the source for %r is empty: the topic has ended without a piece", topic)
     if writer.outcome.reason == "lost" and not writer.has_stored:
+        # Only a writer that is still at work may be another attempt at the same response.
+        if not await _is_open(session, topic):
+            raise ReplError("topic-used", f"{topic} holds another response: give each response a topic of its own")
         log.warning("nothing was stored: %r has another writer's pieces. To continue a topic, pass append=True", topic)
     return writer.outcome
+
+
+async def _is_open(session: Session, topic: str) -> bool:
+    """Whether a topic is known not to have ended."""
+    try:
+        return await request(session, "GET", path_of(topic), Patience(PATIENCE), lambda body: not body.get("ended"))
+    except ReplError:
+        return False
 
 
 async def _read_source(session: Session, source: object, backlog: Backlog, *, sse: bool) -> Exception | None:

@@ -26,6 +26,9 @@ from ._subscribe import HEARTBEATS_MISSED_MAX
 # The form of a cursor. The broker's `after` parameter also accepts other texts, such as times.
 CURSOR = re.compile(r"[0-9a-hjkmnp-tv-z]{8}-(0|[1-9][0-9]{0,17})")
 
+# The page size for getting past the heartbeats that follow a topic's last event.
+HEARTBEATS_PAGE_SIZE = 100
+
 INCOMPLETE = "topic-incomplete"
 
 # The texts that the TypeScript client has for these reasons of an incomplete topic.
@@ -127,16 +130,23 @@ class Relay:
         final, *earlier = newest
         if final["value"] is not None:
             return bool(final["id"] == self._cursor)
-        return all(is_at_or_before(each["id"], self._cursor) or _is_unfinished_part(each) for each in earlier)
+        return all(is_at_or_before(each["id"], self._cursor) for each in earlier)
 
     async def _newest_messages(self) -> list[dict[str, Any]]:
-        """Returns the topic's last two messages, newest first, or none if the topic is gone."""
+        """Returns the topic's last two messages apart from unfinished parts, newest first, or none if it is gone."""
         path = f"{self._path}/messages"
         query = {"reverse": "true", "limit": "2"}
-        try:
-            return await request(self._session, "GET", path, Patience(self._patience), _messages, query=query)
-        except RefusedError:
-            return []
+        newest: list[dict[str, Any]] = []
+        while True:
+            try:
+                page = await request(self._session, "GET", path, Patience(self._patience), _messages, query=query)
+            except RefusedError:
+                return []
+
+            newest += [each for each in page if not _is_unfinished_part(each)]
+            if len(newest) >= 2 or len(page) < 2:
+                return newest[:2]
+            query |= {"before": page[-1]["id"], "limit": str(HEARTBEATS_PAGE_SIZE)}
 
 
 def problem(status: int, code: str, title: str, *, detail: str, reason: str | None = None) -> RefusedError:

@@ -6,16 +6,30 @@ from contextlib import aclosing, suppress
 from math import inf
 from typing import TypeVar
 
+from ._backlog import Backlog
 from ._errors import RefusedError, ReplError
 from ._format import Format
 from ._messages import NewMessage
-from ._pipe import PIPE_PATIENCE, pipe
-from ._publish import PATIENCE
+from ._parts import PART_HEADER
+from ._patience import Patience
+from ._pipe import PIPE_PATIENCE, pipe_through
+from ._publish import PATIENCE, path_of
 from ._queues import Queues
 from ._relay import Relay
+from ._request import request
 from ._response import Response, respond
 from ._session import Session, log
 from ._topic_name import Id, topic_name
+
+# A message that keeps a topic from ending while its writer is busy. It is the first part of a value that is never
+# completed, so that raw streams and the clients leave it out.
+HEARTBEAT = NewMessage("", headers={PART_HEADER: "1/2"})
+
+# A writer checks this often within its topic's idle time whether it has been silent, and then sends a heartbeat.
+HEARTBEATS_PER_IDLE_TIME = 4
+
+# The seconds between heartbeats if the topic's settings can't be read.
+HEARTBEAT_INTERVAL_DEFAULT = 10.0
 
 T = TypeVar("T")
 
@@ -53,7 +67,8 @@ class Run:
     async def start(self, source: Callable[[], object], *, sse: bool = False) -> None:
         """Pipes `source()` to the topic in the background, unless the run was already started or stopped.
 
-        The call returns as soon as that is decided. If the run fails, its readers get the error, and it is logged.
+        The call returns as soon as that is decided. If the run fails, its readers are told so, and the error is logged.
+        Heartbeats keep the topic from ending while the source is silent.
 
         Args:
             source: Calls the model or the agent, and returns a source for `pipe`. A stop cancels it.
@@ -80,15 +95,35 @@ class Run:
 
     async def _start(self, source: Callable[[], object], *, sse: bool) -> None:
         if await self._end(self._claim_topic, None):
-            writer = self._tasks.start(self._write(source, sse=sse))
+            backlog = Backlog(self._session.codec, append=False)
+            writer = self._tasks.start(self._write(backlog, source, sse=sse))
+            heartbeats = self._tasks.start(self._send_heartbeats(backlog))
+            writer.add_done_callback(lambda _: heartbeats.cancel())
             watcher = self._tasks.start(self._cancel_at_end(writer))
             writer.add_done_callback(lambda _: watcher.cancel())
 
-    async def _write(self, source: Callable[[], object], *, sse: bool) -> None:
+    async def _write(self, backlog: Backlog, source: Callable[[], object], *, sse: bool) -> None:
         try:
-            await pipe(self._session, self.topic, _open(source), PIPE_PATIENCE, append=False, sse=sse)
+            await pipe_through(backlog, self._session, self.topic, _open(source), PIPE_PATIENCE, sse=sse)
         except Exception:  # noqa: BLE001 (no caller is left to raise it to)
             log.exception("the run %r has failed", self.topic)
+
+    async def _send_heartbeats(self, backlog: Backlog) -> None:
+        interval = await self._heartbeat_interval()
+        while interval and not backlog.is_closed:
+            piece_count = backlog.piece_count
+            await asyncio.sleep(interval)
+            if backlog.piece_count == piece_count:
+                backlog.add(HEARTBEAT)
+
+    async def _heartbeat_interval(self) -> float:
+        """The seconds between heartbeats, or 0 if the topic needs none."""
+        try:
+            # The run's topic may not exist yet, but its claim has the same policy.
+            claim = await request(self._session, "GET", path_of(self._claim_topic), Patience(PATIENCE), dict)
+        except ReplError:
+            return HEARTBEAT_INTERVAL_DEFAULT
+        return float(claim.get("endAfterSeconds") or claim.get("expireAfterSeconds") or 0) / HEARTBEATS_PER_IDLE_TIME
 
     async def _cancel_at_end(self, writer: asyncio.Task[None]) -> None:
         """`pipe` notices a stop only at its next chunk, which a tool call may delay. It still does if this fails."""
@@ -113,6 +148,6 @@ class Run:
 
 
 async def _open(source: Callable[[], object]) -> object:
-    """Calls `source` within `pipe`, so that the readers get its exception too."""
+    """Calls `source` within `pipe`, so that the readers learn of its exception."""
     opened = source()
     return await opened if isinstance(opened, Coroutine) else opened

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from ._answer import CUT, Answer, check_reasons, refused_by_provider, source_failed
+from ._errors import ReplError
 from ._json import Model, compact, is_model
 from ._messages import NewMessage
 
@@ -35,12 +36,19 @@ def response_of(source: object) -> object:
     return next((getattr(source, name) for name in names if hasattr(source, name)), None)
 
 
-def without_response_body(error: Exception) -> Exception:
-    """Replaces an SDK's HTTP error, which quotes the provider's response, with one that subscribers may see."""
-    response = getattr(error, "response", error) if is_from_sdk(error) else None
+def failure_reported_by(error: Exception) -> ReplError | None:
+    """If an SDK has raised what its provider has reported, the error that the plain response would have caused."""
+    if not is_from_sdk(error):
+        return None
+
+    response = getattr(error, "response", error)
     # Google's SDK may use aiohttp, whose responses have `status` instead of httpx's `status_code`.
     status = getattr(response, "status_code", None) or getattr(response, "status", None)
-    return refused_by_provider(status) if isinstance(status, int) and not 200 <= status < 300 else error
+    if isinstance(status, int) and not 200 <= status < 300:
+        return refused_by_provider(status)
+
+    event = getattr(error, "body", None) or getattr(error, "details", None)
+    return source_failed(json.dumps(event, ensure_ascii=False, default=str)) if isinstance(event, dict) else None
 
 
 class Events:
