@@ -22,8 +22,8 @@ export class ReplError extends Error {
   override readonly name: string = 'ReplError'
   /**
    * An {@link UnavailableCode}, the broker's error code, a code such as `status-403` for a proxy's rejection, or
-   * `closed`, `queue-full`, `invalid-value`, `user-changed`, `source-failed`, `topic-deleted`, `piece-incomplete`,
-   * `resume-rejected` or `stop-rejected`.
+   * `closed`, `gap`, `queue-full`, `invalid-value`, `user-changed`, `source-failed`, `topic-deleted`,
+   * `piece-incomplete`, `topic-used`, `run-lost`, `resume-rejected` or `stop-rejected`.
    */
   readonly code: string
 

@@ -55,6 +55,9 @@ export interface Progress {
   isUnfinished(): boolean
 }
 
+/** What readers get in place of an exception's text. A node uses the same words. */
+export const WRITER_FAILED = 'The writer has failed.'
+
 const PROVIDER_BEGINS = /^(message_start|(response|interaction)\.created)$/
 const STEP_BEGINS = /^(start-step|text-start)$/
 const FINISHES = /^(message_stop|(response|interaction)\.completed|response\.incomplete|finish)$/
@@ -215,7 +218,9 @@ export function isOfGemini(members: Members): boolean {
   return objectsOf(members.candidates).some(isCandidate)
 }
 
+/** The error of a source that has failed. Readers get its message, unless its cause is an exception. */
 export function failure(cause: unknown): ReplError {
+  if (cause instanceof Error) return new ReplError('source-failed', cause.message, cause)
   return new ReplError('source-failed', typeof cause === 'string' ? cause : JSON.stringify(cause))
 }
 

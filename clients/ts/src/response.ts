@@ -6,11 +6,13 @@ import {parse} from './dispatcher.js'
 import {RefusedError, type ReplError, type UnavailableError} from './error.js'
 import {createFormat, type Format} from './format.js'
 import {contextOf} from './internals.js'
+import {checkOptions} from './known-options.js'
+import {memberText} from './member-text.js'
 import type {Message} from './message.js'
 import type {StreamEvent} from './parser.js'
-import {createJoiner} from './parts.js'
+import {createJoiner, partOf} from './parts.js'
 import {topicPath} from './publish.js'
-import {isRunError} from './progress.js'
+import {isRunError, WRITER_FAILED} from './progress.js'
 import {request} from './request.js'
 import {retry} from './retry.js'
 import {abortable, sleep} from './signal.js'
@@ -31,6 +33,9 @@ const HEARTBEAT_MS = 5_000
 
 /** If a topic has no message after this long, a second connection watches whether its publisher ever starts. */
 const WRITER_WAIT_MS = 1_000
+
+/** The page size for finding a topic's last event, which any number of heartbeats may follow. */
+const NEWEST_PAGE_SIZE = 10
 
 const INCOMPLETE = 'topic-incomplete'
 
@@ -77,8 +82,10 @@ interface Output {
 export async function response(
   client: Pick<Client, 'onState'>,
   topic: string,
-  {after, signal, patienceMs = 30_000}: ResponseOptions = {},
+  options: ResponseOptions = {},
 ): Promise<Response> {
+  checkOptions('response', options, ['after', 'signal', 'patienceMs'])
+  const {after, signal, patienceMs = 30_000} = options
   const context = contextOf(client)
   if (!context) throw new TypeError('response needs a client of createClient or createSharedClient')
 
@@ -120,7 +127,10 @@ export async function response(
     const output = {write, format, signal: abort.signal}
     const copied = copyToEnd(context, selection, patienceMs, output).catch((error: ReplError) => {
       if (abort.signal.aborted) throw error
-      const {status, problem} = error instanceof RefusedError ? error : interrupted(error)
+      const isRefusal = error instanceof RefusedError
+      if (!isRefusal) console.warn(`repl: the response of ${topic} was interrupted:`, error)
+
+      const {status, problem} = isRefusal ? error : interrupted(error)
       const json = {...problem, message: `${problem['detail'] ?? error.message}`}
       if (opened) void write(format.error(json))
       else resolve(new Response(JSON.stringify(json), {status, headers: {'Content-Type': 'application/problem+json'}}))
@@ -170,13 +180,31 @@ function isLastEvent(message: Message): boolean {
   return message.end ? !message.headers['repl.end'] : isRunError(message)
 }
 
-/** Returns a topic's last two messages, or none if the topic is gone. */
-function newestMessages(context: Context, topic: string, patienceMs: number, signal: AbortSignal): Promise<Message[]> {
-  const path = `${topicPath(topic)}/messages?reverse=true&limit=2`
-  return request(context, {path, expects: 'messages', patienceMs, signal}).then(
-    ({body}) => (body as {messages: Message[]}).messages,
-    (error: unknown) => (error instanceof RefusedError ? [] : Promise.reject(error)),
-  )
+/** Returns a topic's last messages, newest first and back to its last event, or none if the topic is gone. */
+async function newestMessages(
+  context: Context,
+  topic: string,
+  patienceMs: number,
+  signal: AbortSignal,
+): Promise<Message[]> {
+  const newest: Message[] = []
+  let before: string | undefined
+  do {
+    const query = new URLSearchParams({reverse: 'true', limit: `${NEWEST_PAGE_SIZE}`, ...(before && {before})})
+    const path = `${topicPath(topic)}/messages?${query}`
+    const page = await request(context, {path, expects: 'messages', patienceMs, signal}).then(
+      ({body}) => (body as {messages: Message[]}).messages,
+      (error: unknown) => (error instanceof RefusedError ? [] : Promise.reject(error)),
+    )
+    newest.push(...page.filter((message) => !isUnfinishedPart(message)))
+    before = page.at(-1)?.id
+  } while (before && newest.every(({end}) => end))
+  return newest
+}
+
+function isUnfinishedPart(message: Message): boolean {
+  const [number, count] = partOf(message)
+  return number !== count
 }
 
 /**
@@ -209,7 +237,7 @@ async function copy(context: Context, selection: Selection, patienceMs: number, 
         const message = parse(data) as Message
         const reason = message.end && message.headers['repl.end']
         try {
-          const whole = join(message)
+          const whole = join(withOriginalText(message, data))
           if (reason) failure = incomplete(reason, reason === 'idle' ? 'The writer fell silent.' : message.value)
           else if (whole) text += format.event(whole)
         } catch {
@@ -315,13 +343,20 @@ function watchForWriter(
   return stop
 }
 
+/** Replaces a message's value by its JSON text as it was published, since parsing rounds large numbers. */
+function withOriginalText(message: Message, json: string): Message {
+  const isExact = typeof message.value === 'string' || message.value === null
+  return isExact ? message : {...message, value: memberText(json, 'value')}
+}
+
 function incomplete(reason: string, cause: unknown): RefusedError {
-  const detail = typeof cause === 'string' ? cause : 'The writer has failed.'
+  const detail = typeof cause === 'string' ? cause : WRITER_FAILED
   return problem(410, INCOMPLETE, 'The topic is incomplete', {reason, detail})
 }
 
-function interrupted({code, message}: ReplError): RefusedError {
-  return problem(503, INTERRUPTED, 'The stream was interrupted', {reason: code, detail: message})
+/** The error's message is not for readers: it may have a node's address, or what the `token` function has thrown. */
+function interrupted({code}: ReplError): RefusedError {
+  return problem(503, INTERRUPTED, 'The stream was interrupted', {reason: code, detail: "The broker can't be reached."})
 }
 
 function problem(status: number, code: string, title: string, members: object): RefusedError {

@@ -1,4 +1,6 @@
-import {ANSWERS, beginsRun, type Members} from './progress.js'
+import type {ReplError} from './error.js'
+import {textOf} from './parts.js'
+import {ANSWERS, beginsRun, failure, WRITER_FAILED, type Members} from './progress.js'
 
 /**
  * An async iterable, with the properties by which the streams of LLM SDKs are recognized without importing the SDKs.
@@ -72,14 +74,41 @@ export function interpret(values: Values, first: Members, value: Members): Membe
   if (!isWebStream) return {}
 
   const {type, errorText, error, finishReason} = value
-  // Trust `type` only if the stream begins like the AI SDK's event stream. The SDK can also stream objects of the
-  // application's own schema, where `type` may mean anything.
-  const isPartStream = hasIterator && (first.type === 'start' || first.type === 'start-step')
-  if (isPartStream) return {type, finishReason, errorText: errorText ?? error?.message ?? error}
+  if (isPartStream(values, first)) return {type, finishReason, errorText: errorText ?? (error && asException(error))}
 
   // The AI SDK's `createUIMessageStream` returns a plain stream, which may lack a `finish`. Only its errors are tracked.
   const affectsOutcome = typeof type === 'string' && (errorText || type === 'finish' || ANSWERS.test(type))
   return affectsOutcome ? {type, errorText, finishReason} : {}
+}
+
+/**
+ * Whether the values begin like the AI SDK's event stream. The SDK can also stream objects of the application's own
+ * schema, where `type` may mean anything.
+ */
+function isPartStream(values: Values, {type}: Members): boolean {
+  const isOfSdk = 'getReader' in values && Object.hasOwn(values, Symbol.asyncIterator)
+  return isOfSdk && (type === 'start' || type === 'start-step')
+}
+
+function asException(thrown: NonNullable<Members['error']>): Error {
+  return thrown instanceof Error ? thrown : new Error(textOf(thrown.message ?? thrown), {cause: thrown})
+}
+
+/** Replaces the exception in a part of the AI SDK's `stream`, which has whatever a tool or the provider has thrown. */
+export function withoutException(values: Values, first: Members, part: unknown): unknown {
+  const hasException = isPartStream(values, first) && (Object(part) as Members).error !== undefined
+  return hasException ? {...(part as object), error: WRITER_FAILED} : part
+}
+
+/** If an SDK has thrown what its provider has reported, returns the error that the plain response would have caused. */
+export function failureReportedBy(thrown: unknown): ReplError | undefined {
+  const members = Object(thrown) as {status?: unknown; error?: unknown}
+  const isOfSdk = thrown instanceof Error && 'requestID' in members && 'status' in members
+  if (!isOfSdk) return undefined
+
+  // The body of a refusal may contain a part of the API key.
+  if (members.status) return failure(`the response has the status ${members.status}`)
+  return members.error ? failure(members.error) : undefined
 }
 
 /**

@@ -90,7 +90,7 @@ function fromValues(values: sdk.Values): Source {
       // OpenAI's SDK yields the `error` event of the Responses API, and doesn't throw.
       if (controller && last.type === 'error') throw failure(last.message ?? value)
       const type = typeof last.type === 'string' && sdk.dropsNames(values, first) ? last.type : undefined
-      yield* progress.follow({value, type}, last)
+      yield* progress.follow({value: sdk.withoutException(values, first, value), type}, last)
     }
 
     isDone = true

@@ -1,13 +1,15 @@
 import type {Client} from './client.js'
+import {systemClock} from './clock.js'
 import {RefusedError, ReplError} from './error.js'
 import type {Acknowledgement} from './message.js'
 import {EVENT_CHARS_MAX} from './parser.js'
-import {split, textOf} from './parts.js'
+import {HEARTBEAT, split, textOf} from './parts.js'
 import type {Piece} from './progress.js'
 import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX, messageJson} from './publish.js'
 import {createPublisherQueue, type PublisherOptions} from './publisher.js'
 import type {Outgoing} from './queue.js'
 import {randomKey} from './random.js'
+import {sleep} from './signal.js'
 
 /** How long chunks are collected for a batch. Without a delay, nearly every chunk would need its own request. */
 const LINGER_MS = 30
@@ -30,6 +32,8 @@ export interface Writer {
   readonly hasStored: boolean
   /** Queues a chunk, and resolves when the writer is ready for the next. */
   write(piece: Piece): Promise<void>
+  /** Queues a heartbeat after each interval without a chunk. Returns a function that stops that. */
+  startHeartbeats(intervalMs: Promise<number | undefined>): () => void
   flush(): Promise<void>
   end(): Promise<void>
   endAsFailed(cause: string): Promise<void>
@@ -146,6 +150,24 @@ export function createWriter(
     storing = undefined
   }
 
+  const enqueue = (json: string): void => {
+    backlog.push({json, key: nextKey()})
+    pieces++
+    lingering ??= linger()
+    if (!storing) {
+      storing = storeSoon()
+      storing.catch(() => failure.abort())
+    }
+  }
+
+  const beat = async (intervalMs: number | undefined, stopped: AbortSignal): Promise<void> => {
+    while (intervalMs) {
+      const piecesBefore = pieces
+      await sleep(systemClock, intervalMs, stopped)
+      if (pieces === piecesBefore && !stopped.aborted) enqueue(messageJson(HEARTBEAT))
+    }
+  }
+
   const flush = async (): Promise<void> => {
     charsSinceFlush = 0
     stopLingering()
@@ -170,17 +192,16 @@ export function createWriter(
         json.length > MESSAGE_BYTES_MAX && new TextEncoder().encode(textOf(value)).length > EVENT_CHARS_MAX
       if (isTooLarge) throw new RangeError('an event is too large: the limit is 16 MiB')
 
-      backlog.push({json, key: nextKey()})
-      lingering ??= linger()
-      if (!storing) {
-        storing = storeSoon()
-        storing.catch(() => failure.abort())
-      }
+      enqueue(json)
 
       // A fast source has to wait for the broker now and then, so that the backlog stays bounded.
-      pieces++
       charsSinceFlush += json.length
       if (pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) await flush()
+    },
+    startHeartbeats(intervalMs) {
+      const stop = new AbortController()
+      intervalMs.then((ms) => beat(ms, stop.signal)).catch(() => {})
+      return () => stop.abort()
     },
     flush,
     end() {

@@ -5,7 +5,7 @@ import {describe, expect, onTestFinished, test, vi} from 'vitest'
 import {z} from 'zod'
 
 import {createClient, createTopic, deleteTopic, getTopic, history, pipe, response} from '../src/index.js'
-import type {Client, HistoryOptions, Message, ReplError} from '../src/index.js'
+import type {Client, HistoryOptions, Message, PipeResult, ReplError} from '../src/index.js'
 import {TOO_LARGE, connect, stored} from './support/answers.js'
 import {FakeClock} from './support/clock.js'
 import {leaderOf, startNode, startNodes, until, untilEqual} from './support/cluster.js'
@@ -74,7 +74,7 @@ describe('pipe', () => {
         for (const {writerSeq, ...message} of before)
           await node.send('POST', `/topics/${topic}${writerSeq ? `?writerSeq=${writerSeq}` : ''}`, message)
         const piped = pipe(client, topic, new Response(events.join('') + rest), {append})
-        if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
+        if (outcome === 'failed' || cause) await expect(piped, name).rejects.toThrow(cause)
         else if (outcome === 'whole') expect(await piped, name).toStrictEqual({stopped: false})
         else expect(await piped, name).toStrictEqual({stopped: true, reason: outcome})
         expect(warnings(), name).toEqual(warning ? [expect.stringContaining(warning)] : [])
@@ -113,7 +113,10 @@ describe('pipe', () => {
       }
     }
     const answer = async (topic: string): Promise<void> => {
-      const results = await Promise.all(writers.map((client, n) => pipe(client, topic, model(n))))
+      // A writer that has stored nothing throws if the winner has already finished.
+      const asLost = (error: ReplError): PipeResult | Promise<never> =>
+        error.code === 'topic-used' ? {stopped: true, reason: 'lost'} : Promise.reject(error)
+      const results = await Promise.all(writers.map((client, n) => pipe(client, topic, model(n)).catch(asLost)))
       expect(results.filter(({reason}) => reason === 'lost')).toHaveLength(2)
       const words = wordsOf(results.findIndex(({stopped}) => !stopped))
       expect(await eventsOf(await response(reader, topic))).toBe(words.map((word) => `data: ${word}\n\n`).join(''))
@@ -232,7 +235,8 @@ describe('pipe', () => {
     for (const [n, [source, values, cause]] of cases.entries()) {
       const topic = `answer:${n}`
       await expect(pipe(client, topic, source)).rejects.toThrow(cause)
-      const detail: unknown = expect.stringContaining(cause)
+      const detail =
+        cause === 'status 429' ? 'source-failed: the response has the status 429' : 'The writer has failed.'
       const last = {value: detail, headers: {'repl.end': 'failed'}, end: true}
       expect(await stored(client, topic)).toMatchObject([...values.map((value) => ({value})), last])
       const error = errorOf(await eventsOf(await response(client, topic)))
@@ -252,7 +256,23 @@ describe('pipe', () => {
     expect(await results).toMatchObject([{reason: {message: 'terminated'}}, {reason: {message: 'enough'}}])
     expect(aborted.state.isCancelled).toBe(true)
     for (const topic of ['broken', 'aborted'])
-      expect(await stored(client, topic)).toMatchObject([{headers: {'repl.end': 'failed'}}])
+      expect(await stored(client, topic)).toMatchObject([
+        {value: 'The writer has failed.', headers: {'repl.end': 'failed'}},
+      ])
+  })
+
+  test('throws for a topic that has ended with another response', async () => {
+    const client = await connect()
+    await pipe(client, 'answer', Readable.from(['a', 'b']))
+    await expect(pipe(client, 'answer', Readable.from(['a', 'c']))).rejects.toMatchObject({code: 'topic-used'})
+  })
+
+  test('rejects an unknown option, and a value that JSON would empty', async () => {
+    const client = await connect()
+    await expect(pipe(client, 'answer', Readable.from([]), {linger: 1} as object)).rejects.toThrow('`lingerMs`')
+    await expect(response(client, 'answer', {afterId: ''} as object)).rejects.toThrow('`after`')
+    await expect(pipe(client, 'answer', Readable.from(['a', new Map([[1, 2]])]))).rejects.toThrow('Map')
+    expect(await stored(client)).toMatchObject([{value: 'a'}, {headers: {'repl.end': 'failed'}}])
   })
 
   test('fails if its topic is deleted, so that the rest does not look like the whole', async () => {
@@ -407,7 +427,7 @@ describe('a large piece', () => {
     const onError = (error: ReplError): never => {
       throw error
     }
-    const messages = history(client, 'answer', {pageSize: 2, onError})
+    const messages = history(client, 'answer', {pageSize: 2, ignoreGaps: true, onError})
     await messages.next()
     await part(client, 'answer', 'x', '1/2')
     await part(client, 'answer', 'y', '2/2')
@@ -417,6 +437,25 @@ describe('a large piece', () => {
 })
 
 describe('response', () => {
+  test('relays the text of a value as it was published', async () => {
+    const {url} = await startNode('--auto-create')
+    const texts = ['1234567890123456789', '{"b":1.0,"1":[1e400,{"value":"\\"},\\u00e4\\\\"}]}', 'false']
+    for (const [n, text] of texts.entries()) {
+      const body = `{"headers":{"value":"x"},"type":"value","value":${text},"end":${n === 2}}`
+      await fetch(`${url}/topics/answer`, {method: 'POST', headers: {'Content-Type': 'application/json'}, body})
+    }
+    const events = await eventsOf(await response(createClient({url}), 'answer'))
+    expect(events).toBe(texts.map((text) => `event: value\ndata: ${text}\n\n`).join(''))
+  })
+
+  test("logs what the token function throws, and doesn't tell the reader", async () => {
+    const warnings = watchWarnings()
+    const client = createClient({url: (await startNode()).url, token: () => Promise.reject(new Error('password=1'))})
+    const failed = await response(client, 'answer', {patienceMs: 0})
+    expect([failed.status, await failed.json()]).toMatchObject([503, {detail: "The broker can't be reached."}])
+    expect(warnings()).toContain('repl: the response of answer was interrupted:')
+  })
+
   test("keeps compression and proxies from holding it back, as a node's stream does", async () => {
     const {url} = await startNode('--auto-create')
     const client = createClient({url})

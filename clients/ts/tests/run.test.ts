@@ -3,9 +3,9 @@ import {Readable} from 'node:stream'
 
 import {expect, onTestFinished, test, vi} from 'vitest'
 
-import {createClient} from '../src/index.js'
-import {runOf, type Run} from '../src/server/index.js'
-import {connect} from './support/answers.js'
+import {createClient, getTopic} from '../src/index.js'
+import {runOf, setPolicy, type Run} from '../src/server/index.js'
+import {connect, stored, TOO_LARGE} from './support/answers.js'
 import {until} from './support/cluster.js'
 
 const read = async (run: Run): Promise<string> => (await run.response()).text()
@@ -72,7 +72,7 @@ test('a stop that overtakes the request keeps the run from starting', async () =
   expect([await valuesOf(run), source.mock.calls]).toEqual([[], []])
 })
 
-test("a source's exception reaches the readers and the log", async () => {
+test("a source's exception reaches the log, and the readers learn only of the failure", async () => {
   const errors = silenceErrors()
   const run = runOf(await connect(), 'ada', 7)
   const {finished} = await run.start(() => {
@@ -80,6 +80,25 @@ test("a source's exception reaches the readers and the log", async () => {
   })
 
   await finished
-  expect(await read(run)).toMatch(/^event: error\n.*no messages/m)
+  expect(await read(run)).toMatch(/^event: error\n.*The writer has failed/m)
+  expect(await read(run)).not.toContain('no messages')
   expect(errors).toEqual([['repl: the run answers:ada%3A7 has failed:', new Error('no messages')]])
+})
+
+test('a silent source publishes heartbeats, which no reader gets', async () => {
+  const client = await connect()
+  const run = runOf(client, 'ada', 7)
+  // The claim's setting gives the interval. The run's own topic then can't end on a busy machine.
+  await setPolicy(client, `${run.topic}%3Aclaim`, {autoCreate: true, endAfterSeconds: 1})
+  const untilStored = (count: number): Promise<unknown> =>
+    until('heartbeats', async () => Number((await getTopic(client, run.topic))?.messages) >= count)
+  await run.start(async function* () {
+    await untilStored(1)
+    yield* ['a', TOO_LARGE]
+    await untilStored(14)
+    yield 'b'
+  })
+
+  expect(await valuesOf(run)).toEqual(['a', TOO_LARGE, 'b'])
+  expect((await stored(client, run.topic)).map(({value}) => value)).toEqual(['a', TOO_LARGE, 'b', null])
 })

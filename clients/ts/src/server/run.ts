@@ -1,9 +1,17 @@
 import type {Client} from '../client.js'
 import {ReplError} from '../error.js'
 import {contextOf} from '../internals.js'
-import {pipe} from '../pipe.js'
+import {checkOptions} from '../known-options.js'
+import {pipeWithHeartbeats} from '../pipe.js'
 import {response, untilEnded, type ResponseOptions} from '../response.js'
+import {getTopic} from '../topics.js'
 import {topicName, type Id} from './topic-name.js'
+
+/** A writer checks this often within its topic's idle time whether it has been silent, and then sends a heartbeat. */
+const HEARTBEATS_PER_IDLE_TIME = 4
+
+/** The interval of heartbeats if the topic's settings can't be read. */
+const HEARTBEAT_MS_DEFAULT = 10_000
 
 /**
  * Calls the model or the agent, and returns a source for `pipe`. The signal aborts when the run stops or ends.
@@ -25,7 +33,8 @@ export interface Run {
   /**
    * Pipes the source to the topic in the background, unless the run was already started or stopped. Resolves as soon as
    * that is decided. `finished` resolves when this call's work is done, for a serverless host's `waitUntil`. If the run
-   * fails, its readers get the error, and it is logged with `console.error`.
+   * fails, its readers are told so, and the error is logged with `console.error`. Heartbeats keep the topic from ending
+   * while the source is silent.
    */
   start(source: RunSource): Promise<{readonly finished: Promise<void>}>
   /** Reads the run with {@link response}. Reading never starts a run. */
@@ -45,7 +54,9 @@ export interface Run {
  * @throws {TypeError} The user or the id is not a non-empty string, a safe integer or a `bigint`.
  * @throws {RangeError} The two are too long for a topic's name.
  */
-export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, {prefix = 'answers'}: RunOptions = {}): Run {
+export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, options: RunOptions = {}): Run {
+  checkOptions('runOf', options, ['prefix'])
+  const {prefix = 'answers'} = options
   const context = contextOf(client)
   if (!context) throw new TypeError('runOf needs a client of createClient')
 
@@ -61,6 +72,15 @@ export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, {prefix
       (error: unknown) => (error instanceof ReplError && error.code === 'topic-ended' ? false : Promise.reject(error)),
     )
 
+  /** The run's topic may not exist yet, but its claim has the same policy. */
+  const heartbeatMs = async (signal: AbortSignal): Promise<number | undefined> => {
+    const claim = await getTopic(untyped, claimTopic, {signal}).catch(() => undefined)
+    if (!claim) return HEARTBEAT_MS_DEFAULT
+
+    const idleSeconds = claim.endAfterSeconds ?? claim.expireAfterSeconds
+    return idleSeconds && (idleSeconds * 1_000) / HEARTBEATS_PER_IDLE_TIME
+  }
+
   const write = async (source: RunSource): Promise<void> => {
     const stop = new AbortController()
     const {signal} = stop
@@ -71,7 +91,7 @@ export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, {prefix
     )
 
     try {
-      await pipe(untyped, topic, open(source, signal), {signal})
+      await pipeWithHeartbeats(untyped, topic, open(source, signal), {signal}, heartbeatMs(signal))
     } catch (error) {
       if (!signal.aborted) console.error(`repl: the run ${topic} has failed:`, error)
     } finally {
@@ -93,7 +113,7 @@ export function runOf(client: Pick<Client, 'onState'>, user: Id, id: Id, {prefix
   }
 }
 
-/** Turns an exception into a source that fails, so that the readers get it too. */
+/** Turns an exception into a source that fails, so that the readers learn of it. */
 function open(source: RunSource, signal: AbortSignal): ReturnType<RunSource> {
   try {
     return source(signal)
