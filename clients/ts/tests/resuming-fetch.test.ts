@@ -16,6 +16,7 @@ import {MockServer, open} from './support/mock-server.js'
 const BEGIN = ': repl.begin\n\n'
 const END = ': repl.end\n'
 const POST = {method: 'POST', body: 'question', headers: {Authorization: 'Bearer a'}}
+const user = 'ada'
 
 type Reply = (response: ServerResponse) => unknown
 
@@ -220,13 +221,17 @@ test('after the device has slept, `createRuns` does not repeat a request', async
     response.destroy()
   })
 
-  await expect(createRuns(route.url).fetch(route.url, POST)).rejects.toThrow('unreachable')
+  await expect(createRuns(route.url, {user}).fetch(route.url, POST)).rejects.toThrow('unreachable')
   expect(route.requests).toHaveLength(1)
 })
 
 describe('createRuns', () => {
   const ASK = {...POST, body: '{"question":1}'}
   const WHOLE = ends(BEGIN + event(1) + END)
+  const UNFINISHED = staysOpen(BEGIN + event(1))
+  const post = (body: object): RequestInit => ({...POST, body: JSON.stringify(body)})
+  const incomplete = (reason: string): Reply =>
+    ends(`event: error\ndata: {"error":{"code":"topic-incomplete","reason":"${reason}"}}\n\n`)
 
   function createStorage(): NonNullable<RunsOptions<unknown>['storage']> {
     const items = new Map<string, string>()
@@ -242,7 +247,7 @@ describe('createRuns', () => {
 
   test('gives each request a run of its own, repeats it through an outage, and hides the ids of events', async () => {
     const route = await startRoute(noResponse, ...Array<Reply>(5).fill(status(502)), WHOLE)
-    const runs = createRuns(`${route.url}/answers/?chat=1`)
+    const runs = createRuns(`${route.url}/answers/?chat=1`, {user})
     expect(await (await runs.fetch(route.url, ASK)).text()).toBe('data: 1\n\n')
     await (await runs.fetch(route.url, ASK)).text()
     expect(targetsOf(route)).toEqual([...Array<string>(7).fill('POST /answers/A?chat=1'), 'POST /answers/B?chat=1'])
@@ -251,7 +256,7 @@ describe('createRuns', () => {
   test('repeats a request whose connection is silent', async () => {
     const route = await startRoute(() => {}, WHOLE)
     const clock = useFakeClock()
-    const opened = createRuns(route.url).fetch(route.url, ASK)
+    const opened = createRuns(route.url, {user}).fetch(route.url, ASK)
     await until('the request', () => route.requests[0])
     clock.advance(15_000 + ASK.body.length)
     await until('the backoff', () => clock.timers.join() === '0')
@@ -261,15 +266,15 @@ describe('createRuns', () => {
   })
 
   test('only reads after a reload, rejoins once, and keeps the results of tools for one run', async () => {
-    const route = await startRoute(WHOLE)
+    const route = await startRoute(UNFINISHED, WHOLE)
     const storage = createStorage()
-    const before = createRuns(route.url, {storage})
+    const before = createRuns(route.url, {user, storage})
     await before.rejoin(() => expect.unreachable())
     expect((await before.fetch(route.url)).status).toBe(204)
-    await (await before.fetch(route.url, ASK)).text()
+    await before.fetch(route.url, ASK)
     await before.once('call', () => 'first')
 
-    const after = createRuns(route.url, {storage})
+    const after = createRuns(route.url, {user, storage})
     const repeat = vi.fn(async () => (await after.fetch(route.url, ASK)).text())
     await Promise.all([after.rejoin(repeat), after.rejoin(repeat)])
     expect([repeat.mock.calls, after.saved()]).toEqual([[[{question: 1}]], {question: 1}])
@@ -280,22 +285,76 @@ describe('createRuns', () => {
     expect(targetsOf(route)).toEqual(['POST /A', 'GET /A', 'POST /B'])
   })
 
-  test('sends no request that it could not save, and keeps its last run', async () => {
-    const route = await startRoute(WHOLE, status(204))
+  test("needs a user, and erases another user's run", async () => {
+    expect(() => createRuns('/answers', undefined as never)).toThrow('createRuns(url, {user})')
+    expect(() => createRuns('/answers', {user: ''})).toThrow(TypeError)
+    const route = await startRoute(WHOLE)
     const storage = createStorage()
-    const runs = createRuns(route.url, {storage})
+    await (await createRuns(route.url, {user, storage}).fetch(route.url, ASK)).text()
+
+    await createRuns(route.url, {user: 'bob', storage}).rejoin(() => expect.unreachable())
+    expect(storage.getItem(`repl.run:${route.url}`)).toBe('null')
+  })
+
+  test('sends a request that it could not save, and forgets the older one', async () => {
+    const route = await startRoute(WHOLE, UNFINISHED, status(204))
+    const storage = createStorage()
+    const setItem = (key: string, value: string): void =>
+      value.length > 1_000 ? expect.unreachable('full') : storage.setItem(key, value)
+    const runs = createRuns(route.url, {user, storage: {...storage, setItem}})
     await (await runs.fetch(route.url, ASK)).text()
 
-    vi.spyOn(storage, 'setItem').mockImplementation(() => expect.unreachable('full'))
-    await expect(runs.fetch(route.url, ASK)).rejects.toThrow('full')
+    await runs.fetch(route.url, post({photo: 'x'.repeat(1_000)}))
     await runs.stop()
-    expect(targetsOf(route)).toEqual(['POST /A', 'POST /A/stop'])
+    expect([runs.saved(), targetsOf(route)]).toEqual([undefined, ['POST /A', 'POST /B', 'POST /B/stop']])
+  })
+
+  test('reads a run that has ended from its own copy', async () => {
+    const route = await startRoute(WHOLE)
+    const storage = createStorage()
+    await (await createRuns(route.url, {user, storage}).fetch(route.url, ASK)).text()
+    await until('the copy', () => storage.getItem(`repl.run:${route.url}`)?.includes('events'))
+
+    expect(await (await createRuns(route.url, {user, storage}).fetch(route.url)).text()).toBe('data: 1\n\n')
+    expect(targetsOf(route)).toEqual(['POST /A'])
+  })
+
+  test.each([
+    ['expired', status(404)],
+    ['trimmed', incomplete('gap')],
+    ['forgotten', incomplete('idle')],
+  ])('continues no chat without its last run, which is %s', async (_, reply) => {
+    const route = await startRoute(UNFINISHED, reply, WHOLE)
+    const storage = createStorage()
+    const [pay, answer, next] = ['user', 'assistant', 'user'].map((role, id) => ({id: `${id}`, role}))
+    await createRuns(route.url, {user, storage}).fetch(route.url, post({messages: [pay]}))
+
+    const runs = createRuns(route.url, {user, storage})
+    await expect(runs.fetch(route.url)).rejects.toThrow('run-lost')
+    expect(runs.saved()).toBeUndefined()
+    await expect(runs.fetch(route.url, post({messages: [pay, next]}))).rejects.toThrow('run-lost')
+    await runs.fetch(route.url, post({messages: [pay, answer, next]}))
+    expect(targetsOf(route)).toEqual(['POST /A', 'GET /A', 'POST /B'])
+  })
+
+  test('gives all answers to one approval the same run, and only reads it once a tab has started it', async () => {
+    const route = await startRoute(WHOLE)
+    const answer = async (interruptId: string, payload: boolean): Promise<string> =>
+      (await createRuns(route.url, {user}).fetch(route.url, post({resume: [{interruptId, payload}]}))).text()
+    await answer('pay', true)
+
+    vi.stubGlobal('window', {localStorage: createStorage()})
+    onTestFinished(() => void vi.unstubAllGlobals())
+    await answer('pay', false)
+    await answer('pay', true)
+    await answer('other', true)
+    expect(targetsOf(route)).toEqual(['POST /A', 'POST /A', 'GET /A', 'POST /B'])
   })
 
   test("repeats a stop, with the request's headers, and reports its rejection", async () => {
-    const route = await startRoute(WHOLE, noResponse, status(204), status(401))
-    const runs = createRuns(route.url)
-    await (await runs.fetch(route.url, ASK)).text()
+    const route = await startRoute(UNFINISHED, noResponse, status(204), status(401))
+    const runs = createRuns(route.url, {user})
+    await runs.fetch(route.url, ASK)
     await runs.stop()
     expect(targetsOf(route)).toEqual(['POST /A', 'POST /A/stop', 'POST /A/stop'])
     expect(route.requests[2]?.request.headers.authorization).toBe('Bearer a')
@@ -329,7 +388,7 @@ test('a page that imports resumingFetch gets nothing of the broker client', asyn
   // The manifest's field `browser` applies only to the compiled files.
   const modules = (await bundle('dist/fetch/index.js')).match(/(?<=^\/\/ dist\/)[\w.-]+(?=\.js$)/gm)
   expect(new Set(modules)).toEqual(
-    new Set(['clock', 'error', 'json', 'parser', 'random', 'runtime.browser', 'signal', 'sse']),
+    new Set(['clock', 'error', 'json', 'parser', 'random', 'runtime.browser', 'signal', 'sse', 'known-options']),
   )
 })
 

@@ -66,7 +66,7 @@ if (resuming) {
   await readMissed(await resumingFetch(route, options))
 }
 // Any response ends the attempts, also the node's 404.
-if (variant === 'createRuns') await createRuns(`${url}/answers`).fetch(url, {method: 'POST', body: '{}'})
+if (variant === 'createRuns') await createRuns(`${url}/answers`, {user: 'ada'}).fetch(url, {method: 'POST', body: '{}'})
 for (const topic of TOPICS) await client.publish(topic, 'after')
 
 // The application makes a request of its own to another address while the client is making one.
