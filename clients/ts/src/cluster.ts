@@ -1,7 +1,9 @@
+import {checkOptions} from './known-options.js'
 import type {Cluster} from './message.js'
-import type {AnyClient, RequestOptions} from './topics.js'
+import {REQUEST_OPTION_NAMES, type AnyClient, type RequestOptions} from './topics.js'
 
 /** The cluster as one of its nodes sees it. */
 export async function getCluster(client: AnyClient, options: RequestOptions = {}): Promise<Cluster> {
+  checkOptions('getCluster', options, REQUEST_OPTION_NAMES)
   return (await client.request({path: '/cluster', expects: 'nodes', ...options})).body as Cluster
 }

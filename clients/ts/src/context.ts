@@ -3,10 +3,13 @@ import {systemClock, type Clock} from './clock.js'
 import {createNeeds, type Needs} from './needs.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
+import {isCrossOrigin, pageOrigin} from './origin.js'
 import type {UselessRenewal} from './renewal.js'
 import {withLiveConnections} from './runtime.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
+import type {Schemas} from './topic-map.js'
+import {createTurns, type TakeTurn} from './turns.js'
 import {createWakeups, type Wakeups} from './wakeup.js'
 import {prefersXhr} from './xhr.js'
 
@@ -15,6 +18,8 @@ export interface Context {
   readonly clock: Clock
   readonly fetch: typeof globalThis.fetch
   readonly credentials: ClientOptions['credentials']
+  /** Whether a browser may send its cookies to any of the known nodes. */
+  readonly sendsCookies: () => boolean
   /** Whether a connection that opens now uses `XMLHttpRequest` instead of `fetch`. */
   readonly usesXhr: () => boolean
   readonly nodes: Nodes
@@ -43,6 +48,9 @@ export interface Context {
   readonly user: string | undefined
   /** Whether to ask for gzip. */
   readonly compress: boolean | undefined
+  readonly schemas: Schemas | undefined
+  readonly onGap: ClientOptions['onGap']
+  readonly takeTurn: TakeTurn
 }
 
 export function createContext({
@@ -59,6 +67,8 @@ export function createContext({
   as: user,
   compress,
   transport,
+  topics: schemas,
+  onGap,
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
   const needs = tokenFor && createNeeds(tokenFor)
@@ -70,6 +80,11 @@ export function createContext({
     tokens.retryAt = 0
   }
 
+  const sendsCookies = (): boolean => {
+    if (credentials && credentials !== 'same-origin') return credentials === 'include'
+    return !!pageOrigin() && !nodes.urls().every(isCrossOrigin)
+  }
+
   // The global `fetch` is looked up for each request, since the application may replace it.
   const send = withLiveConnections(fetch ?? ((input, init) => globalThis.fetch(input, init)), !!fetch)
 
@@ -77,6 +92,7 @@ export function createContext({
     clock,
     fetch: (input, init) => send(input, {...init, ...(credentials && {credentials})}),
     credentials,
+    sendsCookies,
     // The application's own `fetch` must get every request, and an `XMLHttpRequest` can't omit cookies.
     usesXhr: () => !fetch && credentials !== 'omit' && prefersXhr(),
     nodes,
@@ -92,5 +108,8 @@ export function createContext({
     timeoutMs,
     user,
     compress,
+    schemas,
+    onGap,
+    takeTurn: createTurns(),
   }
 }

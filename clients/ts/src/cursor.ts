@@ -28,6 +28,11 @@ export function isAfter(id: Cursor, cursor: Cursor): boolean {
   return id.length === cursor.length ? id > cursor : id.length > cursor.length
 }
 
+/** The cursor from which reading resumes with the message at `id`. */
+export function cursorBefore(id: Cursor): Cursor {
+  return id.replace(/\d+$/, (position) => `${BigInt(position) - 1n}`)
+}
+
 /** A message's cursor and creation time. The time is missing in the acknowledgements of a batch. */
 export interface Place {
   readonly id: Cursor

@@ -100,8 +100,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     // A `{last: n}` subscription that has moved to another stream resumes from a time instead of a cursor. A time has
     // no epoch, so the broker can't detect that the cluster was restored meanwhile. The client reports that gap itself.
     if (start?.kind === 'since' && cursor && !isSameEpoch(id, cursor)) {
-      subscriber.cursor = id
       reportGap(subscriber, {requested: cursor, firstAvailable: id, reason: 'epoch', topics: []})
+      subscriber.cursor = id
     }
 
     const isNew = !subscriber.after || isAfter(id, subscriber.after)

@@ -18,16 +18,19 @@ export function checkOptions<Options extends object, const Name extends string>(
   const unknown = Object.keys(options ?? {}).find((name) => !names.includes(name as Name))
   if (unknown === undefined) return
 
-  const [closest] = [...names].sort((one, other) => similarity(unknown, other) - similarity(unknown, one))
+  const [closest] = [...names].sort((one, other) => distance(unknown, one) - distance(unknown, other))
   throw new TypeError(`${owner} has no option \`${unknown}\`: did you mean \`${closest}\`?`)
 }
 
-/** Scores the letters that two names share in order. The same last word, as in `idempotencyKey` and `key`, counts most. */
-function similarity(unknown: string, name: string): number {
-  const letters = name.toLowerCase()
+/**
+ * How many letters only one of two names has. A name is closer than that if one begins with the other, or both have the
+ * same last word, as `key` and `idempotencyKey` do.
+ */
+function distance(unknown: string, name: string): number {
   const lastWord = unknown.replace(/.*(?=[A-Z])/, '').toLowerCase()
-  const share = commonLength(unknown.toLowerCase(), letters) / (unknown.length + name.length)
-  return letters.endsWith(lastWord) ? share + 1 : share
+  const isRelated = name.startsWith(unknown) || unknown.startsWith(name) || name.toLowerCase().endsWith(lastWord)
+  const letters = unknown.length + name.length - 2 * commonLength(unknown.toLowerCase(), name.toLowerCase())
+  return isRelated ? letters / 10 : letters
 }
 
 /** The length of the longest common subsequence. */

@@ -47,6 +47,8 @@ export interface Choice {
 export interface Nodes {
   /** The node to try next. */
   choose(preferred?: readonly string[], choice?: Choice): Promise<Node>
+  /** The addresses of the known nodes. There are none until `choose` has been called. */
+  urls(): string[]
   /** How long an operation has to wait until it may try any node again. */
   waitMs(tried: TriedNodes): number
   /** Records a failure. The node is avoided for at least `avoidMs`, and the list of nodes is out of date. */
@@ -147,6 +149,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       const difference = failurePenalty(other) - failurePenalty(one) || other.load - one.load
       return difference < 0 ? other : one
     },
+    urls: () => known.map(({url}) => url),
     waitMs,
     failed(node, avoidMs) {
       staleAt = 0

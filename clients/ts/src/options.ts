@@ -32,7 +32,10 @@ export interface ClientOptions {
   readonly as?: string | undefined
   /** Schemas by topic or pattern. They provide the TypeScript types of message values, and validate the values. */
   readonly topics?: Schemas
-  /** Called when a subscription without its own `onGap` has permanently missed messages. Default: a console warning. */
+  /**
+   * Called when a subscription, a hook or `history` has missed messages, and has no `onGap` of its own. Without either, a
+   * `for await` loop throws the error `gap`.
+   */
   readonly onGap?: (gap: Gap) => void
   /**
    * Asks the broker to compress streams and history with gzip, which `fetch` decodes. Don't use compression if somebody
@@ -78,6 +81,25 @@ export interface ClientOptions {
   /** Replaces the system clock. */
   readonly clock?: Clock
 }
+
+export const CLIENT_OPTION_NAMES = [
+  'url',
+  'token',
+  'tokenFor',
+  'as',
+  'topics',
+  'onGap',
+  'compress',
+  'streamPerSubscription',
+  'credentials',
+  'transport',
+  'keepAliveMs',
+  'answerMs',
+  'backoffMinMs',
+  'backoffMaxMs',
+  'fetch',
+  'clock',
+] as const
 
 /** The options of a client without schemas. */
 export type SchemalessOptions = ClientOptions & {readonly topics?: undefined}

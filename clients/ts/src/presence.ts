@@ -1,4 +1,5 @@
 import {isSameEpoch} from './cursor.js'
+import {checkOptions} from './known-options.js'
 import {subscribe, type SubscribeOptions, type Subscription, type SubscriptionContext} from './subscription.js'
 import {runCallback} from './subscriber.js'
 import type {Member, PresenceSnapshot, UserStatus} from './presence-snapshot.js'
@@ -45,6 +46,7 @@ export interface PresenceLogChange {
 }
 
 export function watchTopic(context: SubscriptionContext, topic: string, options: PresenceOptions = {}): Presence {
+  checkOptions('presence', options, ['onJoin', 'onLeave', 'onUpdate', 'onChange', 'onError', 'signal'])
   let members: ReadonlyMap<string, Member> = new Map()
   let seen: PresenceSnapshot | undefined
   /** Whether the members have changed since the iterator last yielded them. */
@@ -108,6 +110,7 @@ export function watchUsers(
   handler: (status: UserStatus) => void,
   options: Pick<SubscribeOptions, 'onError' | 'signal'> = {},
 ): Subscription {
+  checkOptions('status', options, ['onError', 'signal'])
   const seen = new Map<string, PresenceSnapshot & UserStatus>()
   return subscribe(context, [], () => {}, options, {
     presence: [],

@@ -1,4 +1,5 @@
 import {toJson} from './json.js'
+import {checkOptions} from './known-options.js'
 
 /**
  * How long a publish is retried by default. The broker remembers idempotency keys for ten minutes; retrying for longer
@@ -39,6 +40,18 @@ export interface PublishOptions extends MessageOptions {
    * no idempotency key, and `patienceMs` defaults to 2,000.
    */
   readonly latest?: boolean
+}
+
+export const MESSAGE_OPTION_NAMES = ['key', 'headers', 'type', 'end'] as const
+
+/** Throws if the options are unknown. They may be the data of `publish(topic, 'event', data)`, as Pusher takes it. */
+export function checkPublishOptions(value: unknown, options: PublishOptions): void {
+  try {
+    checkOptions('publish', options, [...MESSAGE_OPTION_NAMES, 'signal', 'patienceMs', 'latest'])
+  } catch (error) {
+    if (typeof value === 'string') (error as Error).message += ' (To name an event, use publish(topic, data, {type}).)'
+    throw error
+  }
 }
 
 export function topicPath(topic: string): string {

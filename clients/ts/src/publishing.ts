@@ -4,17 +4,13 @@ import {UnavailableError} from './error.js'
 import type {ApiResponse} from './http.js'
 import {LATEST_BACKOFF_MS_MAX, LATEST_RETRY_TIMEOUT_MS} from './limits.js'
 import type {Acknowledgement} from './message.js'
-import {messageJson, PUBLISH_RETRY_TIMEOUT_MS, topicPath, type PublishOptions} from './publish.js'
+import {checkPublishOptions, messageJson, PUBLISH_RETRY_TIMEOUT_MS, topicPath, type PublishOptions} from './publish.js'
 import {createEndGuard, createQueue, type Batch, type Line, type Outgoing, type Queue} from './queue.js'
 import {randomKey} from './random.js'
 import {request, userChanged, type Attempts} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
-
-/** The warning for `publish(topic, 'event', data)`, which is the order of Pusher's arguments. */
-const SWAPPED_ARGUMENTS = 'publish ignores unknown options. To name an event, use publish(topic, data, {type})'
-
-const OPTION_NAMES = /^(key|headers|type|end|signal|patienceMs|latest)$/
+import {turnTimeout} from './turns.js'
 
 /** A call of `publish`. */
 interface Publish extends Outgoing {
@@ -48,7 +44,7 @@ export function createPublish(
   context: Context,
   check: (topic: string, value: unknown) => unknown,
 ): (topic: string, value: unknown, options?: PublishOptions) => Promise<Acknowledgement> {
-  const {clock, tokens, states} = context
+  const {clock, tokens, takeTurn} = context
   const destinations = new Map<string, Destination>()
   const guard = createEndGuard()
 
@@ -66,9 +62,9 @@ export function createPublish(
     const {latest, key = latest ? undefined : randomKey(), headers, type, end, signal} = options
     const {patienceMs = latest ? LATEST_RETRY_TIMEOUT_MS : PUBLISH_RETRY_TIMEOUT_MS} = options
     if (latest && (key || end)) throw new TypeError('latest excludes key and end')
-    if (typeof value === 'string' && isData(options)) states.warn(SWAPPED_ARGUMENTS)
 
     const json = guard(topic, end, () => {
+      checkPublishOptions(value, options)
       throwIfAborted(signal)
       return messageJson({value: check(topic, value), headers, type, end})
     })
@@ -80,7 +76,13 @@ export function createPublish(
     const {presumedUser} = tokens
     const stopListening = onAbort(signal, (reason) => line.reject(reason))
 
+    // Behind another sender, the queue makes no attempts, at which it would notice the retry timeout.
+    const turn = takeTurn(topic, destination)
+    const cancelTimeout = turn.earlier && clock.after(patienceMs, () => line.reject(turnTimeout()))
+    void turn.earlier?.then(cancelTimeout)
+
     const line = destination.queue.add({
+      turn,
       json,
       key,
       end,
@@ -94,6 +96,7 @@ export function createPublish(
       hasUserChanged: watchUser(tokens),
       onSettled() {
         destination.latest.delete(line)
+        cancelTimeout?.()
         stopListening()
         release()
       },
@@ -102,7 +105,7 @@ export function createPublish(
 
     if (existing?.wait && line.isLate(existing.wait.endsAt - clock.now())) {
       line.reject(existing.wait.error)
-    } else if (existing) {
+    } else if (existing || turn.earlier) {
       // Find out now who is publishing, since the user may change while the message waits.
       tokens.get().then(
         (token) => (line.user = userOf(token)),
@@ -111,11 +114,6 @@ export function createPublish(
     }
     return line.result
   }
-}
-
-/** Whether the third argument of `publish` looks like a message's data rather than options. */
-function isData(options: unknown): boolean {
-  return typeof options !== 'object' || Object.keys(options as object).some((name) => !OPTION_NAMES.test(name))
 }
 
 /** Lets a `latest` value replace the pending ones of the same type. */

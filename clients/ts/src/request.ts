@@ -6,7 +6,7 @@ import {send, type ApiResponse, type Request} from './http.js'
 import {UPLOAD_CHARS_PER_MS, WAKEUP_TIMEOUT_MS} from './limits.js'
 import {needOf} from './needs.js'
 import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
-import {abortable, sleep, throwIfAborted} from './signal.js'
+import {abortable, forwardAbort, onAbort, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
 
 /** Lets a request change between its attempts. */
@@ -28,6 +28,7 @@ export interface Attempts {
  * @throws {RefusedError} Retrying can't help.
  * @throws {UnavailableError} No node responded in time. The request may have taken effect anyway.
  * @throws {ReplError} `user-changed`: another user signed in while it waited. It may have taken effect before.
+ * @throws {ReplError} `closed`: it is a write that only a cookie authenticates, and the client was closed.
  * @throws The signal's abort reason.
  */
 export function request(
@@ -35,8 +36,19 @@ export function request(
   {patienceMs: retryTimeoutMs = 30_000, shrink, onContentRejected, origin, isOfPreviousUser, ...init}: Request,
   custom?: Attempts,
 ): Promise<ApiResponse> {
-  const {clock, states, tokens, needs, timeoutMs} = context
-  const {signal, method, path} = init
+  const {clock, states, tokens, needs, timeoutMs, closing} = context
+  const {method = 'GET', path} = init
+  const isWrite = method !== 'GET'
+
+  const abort = new AbortController()
+  const {signal} = abort
+  /** A client is often closed at sign-out, after which the browser would send the next user's cookie. */
+  const abortIfCookieIsStale = (): void => {
+    const isStale = isWrite && closing.signal.aborted && tokens.isAbsent() && context.sendsCookies()
+    if (isStale) abort.abort(new ReplError('closed', 'a client with cookies stops at close(): await the call first'))
+  }
+  const stopWatchingClose = onAbort(closing.signal, abortIfCookieIsStale)
+  const stopForwarding = forwardAbort(init.signal, abort)
 
   const [ageMs, earlierSender] = origin ?? [stopwatch(clock)]
   /** The time spent waiting after 429 responses, counted only while every attempt so far was rejected with 429. */
@@ -79,7 +91,7 @@ export function request(
   const isRepeatable = (sent: Request): boolean => {
     const neededMs = 3 * WAKEUP_TIMEOUT_MS
     const hasTime = custom ? custom.hasTime(neededMs) : ageMs() + neededMs <= retryTimeoutMs
-    return hasTime && (!method || sent.expects === 'seq')
+    return hasTime && (!isWrite || sent.expects === 'seq')
   }
 
   let isRetry = isInDoubt
@@ -99,13 +111,16 @@ export function request(
 
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
+      abortIfCookieIsStale()
+      throwIfAborted(signal)
+
       user = userOf(token)
       const isOtherUser = sender !== undefined && sender !== user
       if (isOtherUser || hasUserChanged() || isOfPreviousUser?.()) throw userChanged()
 
       const isFirst = !isRetry
       isRetry = true
-      const sent = {...init, ...custom?.content(user), path: isFirst ? path : retryPath()}
+      const sent = {...init, ...custom?.content(user), path: isFirst ? path : retryPath(), signal}
       body = sent.body ?? ''
       // Each timeout allows more time for the upload, since a single large message can't be split.
       const uploadMs = timeouts * Math.min(body.length / UPLOAD_CHARS_PER_MS, timeoutMs)
@@ -114,7 +129,7 @@ export function request(
       }
 
       try {
-        const response = await send(context, url, token, sent, {
+        const response = await (init.send ?? send)(context, url, token, sent, {
           uploadMs,
           onChunk,
           isRepeatable: () => isRepeatable(sent),
@@ -125,8 +140,8 @@ export function request(
       } catch (error) {
         const {code, status, response} = error as UnavailableError
         // These failures suggest too much data for the link: the client's timeout, a server's timeout during the upload
-        // (408), or a broken connection during a GET (no `method`).
-        const mayBeTooLarge = code === 'timeout' || status === 408 || (code === 'unreachable' && !method)
+        // (408), or a broken connection during a read.
+        const mayBeTooLarge = code === 'timeout' || status === 408 || (code === 'unreachable' && !isWrite)
         if (mayBeTooLarge) {
           timeouts++
           Object.assign(init, shrink?.([sentMs, user]))
@@ -154,7 +169,7 @@ export function request(
       if (onContentRejected && body.includes('\n')) return 'batch'
       return isPublish ? 'publish' : 'other'
     },
-    method: method ?? 'GET',
+    method,
     key: () => need.publish?.join() ?? path.replace(/\?.*/, ''),
     onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? [sentMs, user] : undefined),
     signal,
@@ -163,6 +178,8 @@ export function request(
   // The application's functions for addresses and tokens may be slow, so abort without waiting for them.
   return abortable(signal, response).finally(() => {
     needs?.open.delete(need)
+    stopWatchingClose()
+    stopForwarding()
     release()
   })
 }

@@ -1,4 +1,5 @@
 import type {Cursor} from './cursor.js'
+import {checkOptions} from './known-options.js'
 import {matches} from './pattern.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
@@ -52,12 +53,16 @@ export function fieldsOf(from: StartPosition): StartFields {
   return Object(from) as StartFields
 }
 
-/** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
+/** Throws if the start position has an unknown member, or is written as in the HTTP API or the CLI. */
 export function checkStartOptions(options: {readonly from?: StartPosition}): void {
   const names = /^(after|since|last|tail)$/
   const misplaced = !options.from && Object.keys(options).find((name) => names.test(name))
   const wrong = 'tail' in Object(options.from) ? 'tail' : misplaced
   if (wrong) throw new TypeError(`${wrong}: use {from: {${wrong === 'tail' ? 'last' : wrong}: …}}`)
+
+  if (typeof options.from !== 'object') return
+  const {isWindow: _, group: __, ...documented} = fieldsOf(options.from)
+  checkOptions('from', documented, ['after', 'last', 'since'])
 }
 
 /** Whether a selection includes nothing, such as the rooms of a user who is in none. */

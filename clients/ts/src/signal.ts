@@ -31,6 +31,12 @@ export function within<T>(clock: Clock, ms: number, promise: Promise<T>, error: 
   })
 }
 
+/** Aborts `controller` when `signal` aborts, or now if it has. Returns a function that undoes the connection. */
+export function forwardAbort(signal: AbortSignal | undefined, controller: AbortController): () => void {
+  if (signal?.aborted) controller.abort(reasonOf(signal))
+  return onAbort(signal, (reason) => controller.abort(reason))
+}
+
 type Listener = (reason: unknown) => void
 
 const listenersOf = new WeakMap<AbortSignal, Set<Listener>>()

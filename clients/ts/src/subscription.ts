@@ -1,5 +1,7 @@
-import {isRollback, type Cursor} from './cursor.js'
+import {cursorBefore, isRollback, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
+import {gapError, isTrimmedStart, keepNothing, type GapOptions} from './gaps.js'
+import {checkOptions} from './known-options.js'
 import {UNREAD_MAX} from './limits.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
@@ -12,6 +14,7 @@ import {onAbort} from './signal.js'
 import type {StateStore} from './state.js'
 import {cursorOf, runCallback, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
+import type {AnyClient} from './topics.js'
 
 /**
  * What to subscribe to: one topic, several topics, or patterns of topic names. In a pattern, `*` matches one level of a
@@ -20,18 +23,12 @@ import {schemaOf, type Schemas} from './topic-map.js'
 export type TopicSelection<Name extends string = string, Pattern extends string = string> =
   Name | readonly Name[] | {readonly topics?: Name | readonly Name[]; readonly match: Pattern | readonly Pattern[]}
 
-export interface SubscribeOptions {
+export interface SubscribeOptions extends GapOptions {
   /**
    * Where to start. The default, `now`, starts at the time of the `subscribe` call, however long the stream takes to
    * open.
    */
   readonly from?: StartPosition
-  /** Called when the subscription has missed messages, before the next message is delivered. */
-  readonly onGap?: (gap: Gap) => void
-  /**
-   * Turns off gap reports, both to `onGap` and on the console. Use this for topics where only the newest value matters.
-   */
-  readonly ignoreGaps?: boolean
   /** Called when a topic is deleted. The subscription continues if the topic is created again. */
   readonly onDeleted?: (topic: string) => void
   /**
@@ -54,7 +51,10 @@ export interface SubscribeOptions {
 export interface Subscription {
   /** Resolves when all past messages that were requested have arrived. Rejects if the subscription ends first. */
   readonly ready: Promise<void>
-  /** The cursor of the last message. Another subscription can continue from it with `{after: cursor}`. */
+  /**
+   * How far your handler or loop has got. Another subscription can continue from it with `{after: cursor}`. It never
+   * passes a message that your loop has yet to read, nor a gap that has made the loop throw.
+   */
   readonly cursor: Cursor | undefined
   unsubscribe(): void
 }
@@ -65,7 +65,7 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 }
 
 /** What all subscriptions of a client share. */
-export interface SubscriptionContext {
+export interface SubscriptionContext extends AnyClient {
   readonly transport: Pick<Transport, 'add' | 'remove'>
   readonly states: StateStore
   readonly needs?: Needs | undefined
@@ -84,15 +84,26 @@ export interface EndState {
   reason(): ReplError | true | undefined
 }
 
+/** The options that `subscribe` shares with the React hooks. */
+export const READ_OPTION_NAMES = ['from', 'onGap', 'ignoreGaps', 'onDeleted', 'onEnd', 'onError'] as const
+
+/** Throws if the arguments that an application has passed to `subscribe` have an unknown member. */
+export function checkSubscribeArguments(target: TopicSelection, options: SubscribeOptions): void {
+  checkStartOptions(options)
+  const {onReady: _, ...documented} = options
+  checkOptions('subscribe', documented, [...READ_OPTION_NAMES, 'signal'])
+  if (typeof target === 'object' && 'match' in target) checkOptions('the selection', target, ['topics', 'match'])
+}
+
 export function subscribe(
-  {transport, states, needs, schemas, onGap = warn}: SubscriptionContext,
+  context: SubscriptionContext,
   target: TopicSelection,
   handler: ((message: Message) => void) | undefined,
   options: SubscribeOptions,
   watch?: PresenceWatch,
 ): MessageStream & EndState {
-  checkStartOptions(options)
-  const {from = 'now', signal, onError = report} = options
+  const {transport, states, needs, schemas} = context
+  const {from = 'now', signal, onError = report, onGap = context.onGap ?? (handler && warn)} = options
   const {topics = [], match = []} =
     typeof target === 'object' && 'match' in target ? target : {topics: [target as string].flat()}
   const isOneTopic = [topics].flat().length === 1 && !match.length
@@ -100,8 +111,14 @@ export function subscribe(
   const endedTopics = new Set<string>()
   const join = createJoiner()
 
-  /** Unread messages. */
-  const queue: Message[] = []
+  /** Unread messages, and the gaps between them that the application doesn't handle. */
+  const queue: (Message | Gap)[] = []
+  /** The topics of which a message has arrived. It is unset once the subscription is ready. */
+  let begun: Set<string> | undefined = new Set()
+  /** The iterator waits on this to learn whether it may pass the gap at the front of the queue. */
+  let gapCheck: Promise<void> | undefined
+  /** Aborts when the application unsubscribes, or closes the client during a check of a gap. */
+  const stopped = new AbortController()
   /** The iterator waits on this for more messages. */
   let arrival: Promise<void> | undefined
   let wakeIterator = (): void => {}
@@ -109,6 +126,13 @@ export function subscribe(
   let space: Promise<void> | undefined
   let resumeStream = (): void => {}
   let endReason: ReplError | true | undefined
+
+  /** How far the application has got, while that is less than what the subscriber has received. */
+  let givenCursor: Cursor | undefined
+  /** Whether the last message was a part of a value that is still incomplete. */
+  let isJoining = false
+  const isBehind = (): boolean => queue.length > 0 || isJoining || !!endReason
+  const cursor = (): Cursor | undefined => (isBehind() ? givenCursor : cursorOf(subscriber))
 
   let resolveReady!: () => void
   let rejectReady!: (error: ReplError) => void
@@ -132,9 +156,13 @@ export function subscribe(
     message(message) {
       if (endReason) return
       states.received(message)
+      begun?.add(message.topic)
+      if (!isBehind()) givenCursor = cursorBefore(message.id)
+      isJoining = false
 
       try {
         const whole = join(message)
+        isJoining = !whole
         const schema = schemaOf(schemas, message.topic)
         const valid = whole && schema ? {...whole, value: check(schema, message.topic, whole.value)} : whole
         if (valid && handler) runCallback(() => handler(valid))
@@ -153,7 +181,13 @@ export function subscribe(
     },
     gap(gap) {
       if (isRollback(gap)) states.newest = undefined
-      if (!endReason && !options.ignoreGaps) (options.onGap ?? onGap)(gap)
+      if (endReason || options.ignoreGaps) return
+      if (onGap) return onGap(gap)
+      if (begun && isTrimmedStart(gap, from, begun)) return
+
+      givenCursor = cursor() ?? fieldsOf(from).after
+      queue.push(gap)
+      wakeIterator()
     },
     deleted(topic) {
       endedTopics.delete(topic)
@@ -169,11 +203,13 @@ export function subscribe(
       close(true)
     },
     ready() {
+      begun = undefined
       resolveReady()
       options.onReady?.()
     },
     end(error) {
       if (endReason) return
+      if (!error && gapCheck) stopped.abort()
       close(error ?? true)
       rejectReady(error ?? new ReplError('closed', 'the client was closed'))
       // A `for await` loop throws the error itself.
@@ -188,6 +224,7 @@ export function subscribe(
   }
 
   const close = (why: ReplError | true): void => {
+    givenCursor = cursor()
     endReason ??= why
     needs?.open.delete(subscriber.selection)
     transport.remove(subscriber)
@@ -198,17 +235,45 @@ export function subscribe(
   }
 
   const unsubscribe = (): void => {
+    stopped.abort()
     if (endReason) return
-    queue.length = 0
     close(true)
+    queue.length = 0
     rejectReady(new ReplError('closed', 'unsubscribed'))
+  }
+
+  /** Removes the gap at the front of the queue if its topics keep no messages. Otherwise the loop ends there. */
+  const checkGap = async (gap: Gap): Promise<void> => {
+    const {selection} = subscriber
+    const affected = gap.topics.length > 0 || selection.patterns.length > 0 ? gap.topics : selection.topics
+    const isExpected = await keepNothing(context, affected, {signal: stopped.signal})
+    gapCheck = undefined
+    if (isExpected) {
+      queue.shift()
+      return
+    }
+
+    const error = gapError(gap)
+    close(error)
+    queue.length = 0
+    rejectReady(error)
+    // The subscription may have ended after the gap for another reason, which the loop must not report instead.
+    if (!stopped.signal.aborted) endReason = error
   }
 
   const iterator: AsyncIterator<Message, void> = {
     async next() {
       for (;;) {
-        const value = queue.shift()
-        if (value) return {value}
+        const [first] = queue
+        if (first && 'reason' in first) {
+          await (gapCheck ??= checkGap(first))
+          continue
+        }
+        if (first) {
+          queue.shift()
+          givenCursor = first.id
+          return {value: first}
+        }
 
         space = undefined
         resumeStream()
@@ -254,7 +319,7 @@ export function subscribe(
   return {
     ready,
     get cursor() {
-      return cursorOf(subscriber)
+      return cursor()
     },
     unsubscribe,
     reason: () => endReason,

@@ -91,6 +91,8 @@ export interface TokenProvider {
   prefetch(reason: TokenReason): Promise<string | undefined>
   /** Whether this token has been neither replaced nor dropped. */
   has(token: string | undefined): boolean
+  /** Whether requests are known to carry no token: the application has none, or its current one is empty. */
+  isAbsent(): boolean
   /** Adopts a token. Fetches in progress are ignored. */
   set(token: string): void
   /** Drops the token, and a fetch in progress. The next `get` fetches one for this reason. */
@@ -262,6 +264,7 @@ export function createTokenProvider(
       return renew(why)
     },
     has: (other) => other === token,
+    isAbsent: () => (isFetched ? token === '' : !token),
     set(next) {
       const before = token
       const {user} = tokens

@@ -1,5 +1,7 @@
 import type {Client} from './client.js'
 import {RefusedError} from './error.js'
+import {toJson} from './json.js'
+import {checkOptions} from './known-options.js'
 import type {Retention, Topic} from './message.js'
 import {topicPath} from './publish.js'
 
@@ -10,6 +12,8 @@ export interface RequestOptions {
   /** The retry timeout, in milliseconds. Default 30,000. */
   readonly patienceMs?: number
 }
+
+export const REQUEST_OPTION_NAMES = ['signal', 'patienceMs'] as const
 
 /** Settings of a topic other than retention. */
 export interface TopicSettings {
@@ -30,6 +34,14 @@ export interface TopicSettings {
   /** The permission required to end the topic. Default `publish`. */
   readonly endPermission?: 'publish' | 'manage'
 }
+
+export const SETTING_NAMES = [
+  'presence',
+  'presenceLog',
+  'expireAfterSeconds',
+  'endAfterSeconds',
+  'endPermission',
+] as const
 
 /** The number of open streams of a topic, on all nodes. */
 export interface Occupancy {
@@ -54,12 +66,13 @@ export async function createTopic(
   retention: Retention = {},
   options: RequestOptions & TopicSettings = {},
 ): Promise<Topic> {
-  const topic = {name, retention, ...settingsOf(options)}
+  const topic = {name, ...settingsOf('createTopic', retention, options)}
   return (await send(client, 'POST', '/topics', 'retention', topic, options)) as Topic
 }
 
 /** Returns a topic, or `undefined` if it doesn't exist. */
 export async function getTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<Topic | undefined> {
+  checkOptions('getTopic', options, REQUEST_OPTION_NAMES)
   const response = send(client, 'GET', topicPath(name), 'retention', undefined, options)
   return (await response.catch(ignore('topic-not-found'))) as Topic | undefined
 }
@@ -71,7 +84,7 @@ export async function changeTopic(
   retention: Retention,
   options: RequestOptions & TopicSettings = {},
 ): Promise<Topic> {
-  const change = {retention, ...settingsOf(options)}
+  const change = settingsOf('changeTopic', retention, options)
   return (await send(client, 'PATCH', topicPath(name), 'retention', change, options)) as Topic
 }
 
@@ -81,6 +94,7 @@ export async function getOccupancy(
   name: string,
   options?: RequestOptions,
 ): Promise<Occupancy | undefined> {
+  checkOptions('getOccupancy', options, REQUEST_OPTION_NAMES)
   const path = `${topicPath(name)}/occupancy`
   const response = send(client, 'GET', path, 'streams', undefined, options)
   return (await response.catch(ignore('topic-not-found'))) as Occupancy | undefined
@@ -88,14 +102,17 @@ export async function getOccupancy(
 
 /** Deletes a topic and its messages, if it exists. Subscribers are notified. */
 export async function deleteTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<void> {
+  checkOptions('deleteTopic', options, REQUEST_OPTION_NAMES)
   await send(client, 'DELETE', topicPath(name), '', undefined, options).catch(ignore('topic-not-found'))
 }
 
 /** Lists all topics, or those with a prefix, sorted by the bytes of their names. */
 export async function* listTopics(
   client: AnyClient,
-  {prefix = '', ...options}: RequestOptions & {readonly prefix?: string} = {},
+  options: RequestOptions & {readonly prefix?: string} = {},
 ): AsyncGenerator<Topic, void, void> {
+  checkOptions('listTopics', options, ['prefix', ...REQUEST_OPTION_NAMES])
+  const {prefix = ''} = options
   let page: {topics: readonly Topic[]; next?: string} | undefined
   do {
     const query = new URLSearchParams({prefix, ...(page?.next === undefined ? {} : {after: page.next})})
@@ -107,14 +124,18 @@ export async function* listTopics(
   } while (page.next !== undefined)
 }
 
-function settingsOf({
-  presence,
-  presenceLog,
-  expireAfterSeconds,
-  endAfterSeconds,
-  endPermission,
-}: TopicSettings): object {
-  return {presence, presenceLog, expireAfterSeconds, endAfterSeconds, endPermission}
+export function checkRetention(retention: Retention | undefined): void {
+  checkOptions('retention', retention, ['maxMessages', 'maxBytes', 'maxAgeSeconds'])
+}
+
+/** Checks the arguments of the function `owner`, and returns the settings to send. */
+function settingsOf(owner: string, retention: Retention, options: RequestOptions & TopicSettings): object {
+  const isMisplaced = 'retention' in Object(options) || 'retention' in Object(retention)
+  if (isMisplaced) throw new TypeError(`retention: use ${owner}(client, name, {maxMessages: …})`)
+  checkRetention(retention)
+  checkOptions(owner, options, [...SETTING_NAMES, ...REQUEST_OPTION_NAMES])
+
+  return {retention, ...Object.fromEntries(SETTING_NAMES.map((name) => [name, options[name]]))}
 }
 
 /**
@@ -129,7 +150,7 @@ export async function send(
   body: unknown,
   {signal, patienceMs}: RequestOptions = {},
 ): Promise<unknown> {
-  const content = body === undefined ? {} : {headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body)}
+  const content = body === undefined ? {} : {headers: {'Content-Type': 'application/json'}, body: toJson(body)}
   return (await client.request({method, path, expects, ...content, signal, patienceMs})).body
 }
 

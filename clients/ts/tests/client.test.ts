@@ -1,6 +1,7 @@
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
 import {createClient, type Message} from '../src/index.js'
+import {contextOf} from '../src/internals.js'
 import {collect, connect} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'
@@ -467,7 +468,10 @@ describe('an async iterator', () => {
     const first = await iterator.next()
     expect(first.value).toMatchObject({seq: 1})
     // With a thousand unread messages, the client stops reading from the stream.
-    await until('the client to wait for its reader', () => Number(news.cursor?.split('-')[1]) > 1_000)
+    await until(
+      'the client to wait for its reader',
+      () => Number(contextOf(client)?.states.newest?.id.split('-')[1]) > 1_000,
+    )
     clock.advance(3_600_000)
     expect([isBlocked, server.streams.length, client.state.kind]).toEqual([true, 1, 'live'])
     let last = 1

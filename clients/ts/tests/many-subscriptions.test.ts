@@ -1,4 +1,4 @@
-import {expect, onTestFinished, test} from 'vitest'
+import {expect, onTestFinished, test, vi} from 'vitest'
 
 import {createContext} from '../src/context.js'
 import {subscribe} from '../src/subscription.js'
@@ -12,7 +12,12 @@ test.each(['news', 'new-topic'])('a subscription to %s touches no subscription o
   const transport = createTransport(context)
   onTestFinished(transport.close)
   const start = (transport: Transport, topic: string) =>
-    subscribe({transport, states: context.states, schemas: undefined, onGap: undefined}, topic, undefined, {})
+    subscribe(
+      {transport, states: context.states, schemas: undefined, onGap: undefined, request: vi.fn()},
+      topic,
+      undefined,
+      {},
+    )
   let reads = 0
   const get = (target: object, key: PropertyKey): unknown => {
     reads++

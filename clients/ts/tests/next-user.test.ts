@@ -1,6 +1,7 @@
-import {describe, expect, test} from 'vitest'
+import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
-import {createPublisher, refreshToken} from '../src/index.js'
+import {createClient, createPublisher, publishAll, refreshToken} from '../src/index.js'
+import {BROKER_URL} from './model/world/network.js'
 import {Simulation} from './support/simulation.js'
 
 test("the next user's publish gets a new token, although the previous user's were useless", async () => {
@@ -183,4 +184,41 @@ describe('publishes that have had no token', () => {
     client.close()
     await world.measure(expect(published).resolves.toBe('stored'))
   })
+})
+
+test.for([
+  {origin: BROKER_URL, options: {}, code: 'closed'},
+  {origin: BROKER_URL, options: {url: async () => BROKER_URL, token: () => ''}, code: 'closed'},
+  {origin: 'https://other.invalid', options: {credentials: 'include'}, code: 'closed'},
+  {origin: 'https://other.invalid', options: {}},
+  {origin: BROKER_URL, options: {credentials: 'omit'}},
+  {origin: BROKER_URL, options: {token: 'of-ada'}},
+  {options: {}},
+] as const)('close rejects unfinished publishes only if a cookie alone identifies the user: %j', async (example) => {
+  if ('origin' in example) vi.stubGlobal('location', {origin: example.origin})
+  onTestFinished(() => void vi.unstubAllGlobals())
+  const world = new Simulation()
+  const headers = {Authorization: world.sign()}
+  const client = createClient({
+    url: BROKER_URL,
+    clock: world.clock,
+    fetch: (url, init) =>
+      `${url}`.includes('/messages')
+        ? world.clock.wait(2_000).then(() => Response.json({messages: [{seq: 1}]}))
+        : world.network.fetch(url, {...init, headers: {...init?.headers, ...headers}}),
+    ...example.options,
+  })
+  world.broker.unavailableUntil = 2_000
+
+  const results = Promise.allSettled([
+    client.publish('chat', 1),
+    client.publish('chat', 2),
+    createPublisher(client, 'jobs').publish(3),
+    publishAll(client, [{topic: 'news:1', value: 4}]),
+  ])
+  await world.clock.advance(1_000)
+  client.close()
+  await world.measure(results)
+  const outcome = 'code' in example ? {reason: {code: example.code}} : {status: 'fulfilled'}
+  expect(await results).toMatchObject(Array(4).fill(outcome))
 })

@@ -1,11 +1,13 @@
-import {expect, onTestFinished, test} from 'vitest'
+import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {
   createClient,
+  createPublisher,
   createTopic,
   history,
   listTopics,
   publishAll,
+  refreshToken,
   type Client,
   type Message,
   type SchemalessOptions,
@@ -111,4 +113,69 @@ test('every call is stored whole and once, though the leader dies with its respo
     })
     expect(messages.map(({id}) => id).sort()).toEqual(calls.map((call) => call[n]?.id).sort())
   }
+})
+
+describe('while a publish is being retried', () => {
+  /** The client's first publish, to `a`, fails until `recover` is called. */
+  async function startStuck() {
+    const {url} = await startNode('--auto-create')
+    let isStuck = true
+    const client = startClient({
+      url,
+      backoffMaxMs: 20,
+      fetch: (url, init) =>
+        isStuck && `${init?.body}`.includes('stuck') ? Promise.reject(new Error('reset')) : fetch(url, init),
+    })
+    client.onState(() => {})
+    const stuck = publishAll(client, [{topic: 'a', value: 'stuck'}])
+    return {client, stuck, recover: () => (isStuck = false)}
+  }
+
+  test('later calls of any kind wait if they share a topic with it, and only then', async () => {
+    const {client, recover} = await startStuck()
+    const publisher = createPublisher(client, 'a')
+    const calls = [
+      client.publish('a', 1),
+      publishAll(client, [
+        {topic: 'b', value: 2},
+        {topic: 'a', value: 2},
+      ]),
+      client.publish('b', 3),
+      client.publish('a', 3),
+      publisher.publish(4),
+      publishAll(client, [{topic: 'a', value: 5}]),
+    ]
+    await publishAll(client, [{topic: 'c', value: 0}])
+
+    recover()
+    await Promise.all(calls)
+    expect((await stored(client, 'a')).map(({value}) => value)).toEqual(['stuck', 1, 2, 3, 4, 5])
+    expect((await stored(client, 'b')).map(({value}) => value)).toEqual([2, 3])
+  })
+
+  test('a waiting call ends at its signal or retry timeout, and lets no other overtake', async () => {
+    const {client, recover} = await startStuck()
+    const signal = AbortSignal.timeout(1)
+    const results = await Promise.allSettled([
+      publishAll(client, [{topic: 'a', value: 1}], {signal}),
+      publishAll(client, [{topic: 'a', value: 2}], {patienceMs: 1}),
+      client.publish('a', 3, {patienceMs: 1}),
+      createPublisher(client, 'a', {signal}).publish(4),
+    ])
+    const aborted = {reason: {name: 'TimeoutError'}}
+    const late = {reason: {code: 'timeout'}}
+    expect(results).toMatchObject([aborted, late, late, aborted])
+
+    const last = client.publish('a', 5)
+    recover()
+    expect(await last).toMatchObject({seq: 2})
+  })
+
+  test('a waiting call is not sent as the next user', async () => {
+    const {client, stuck, recover} = await startStuck()
+    const calls = Promise.allSettled([stuck, publishAll(client, [{topic: 'a', value: 1}]), client.publish('a', 2)])
+    await refreshToken(client)
+    recover()
+    expect(await calls).toMatchObject(Array(3).fill({reason: {code: 'user-changed'}}))
+  })
 })

@@ -100,20 +100,20 @@ test.skipIf(noBrowser)('a component that keeps more than 1,000 messages starts w
   await waitForItems(page, ...Array.from({length: 1_200}, (_, n) => `${300 + n}`))
 })
 
-test.skipIf(noBrowser)('a component warns once if the default limit drops messages that it asked for', async () => {
+test.skipIf(noBrowser)('a component keeps the history that it asked for, until its topic is deleted', async () => {
   const {url} = await startNode('--auto-create')
   const client = createClient({url})
-  for (const topic of ['cut', 'whole', 'limited', 'recent'])
+  for (const topic of ['whole', 'last', 'limited', 'recent'])
     await Promise.all(Array.from({length: 150}, (_, n) => client.publish(topic, n)))
   const page = await openScript('tests/react/keep.tsx', 'start')
-  const warnings: string[] = []
-  page.on('console', (line) => line.text().startsWith('repl:') && warnings.push(line.text()))
   await page.evaluate(`start(${JSON.stringify(url)})`)
-  await waitForItems(page, '50', '0', '50', '50')
+  await waitForItems(page, '0', '30', '50', '50')
 
   await client.publish('recent', 150)
-  await waitForItems(page, '50', '0', '50', '51')
-  expect(warnings).toEqual([expect.stringMatching(/cut.*keep/)])
+  await waitForItems(page, '0', '30', '50', '51')
+
+  await deleteTopic(client, 'whole')
+  await waitForItems(page, 'undefined', '30', '50', '51')
 })
 
 function Orders({initial}: {initial: readonly {topic: string; value: string}[]}) {

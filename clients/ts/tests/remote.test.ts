@@ -72,3 +72,18 @@ test('a tab fetches tokens for the hub after a sign-out and a sign-in', async ()
   await next('answer')
   expect(session.asked).toEqual(['inbox', 'doc'])
 })
+
+test('an anonymous tab leaves its hub before it gives it a token that names no user', async () => {
+  let token = ''
+  const options = {url: 'http://127.0.0.1', clock: new FakeClock(), token: () => token}
+  const context = createContext(options)
+  const users: unknown[] = []
+  const transport = createHubTransport(options, context, (user) => users.push(user))
+  assembleClient(options, context, transport).subscribe('news')
+  await until('a hub', () => users.length === 1)
+
+  token = 'opaque'
+  await context.tokens.renew()
+  await until('another hub', () => users.length === 2)
+  expect(users).toEqual(['', undefined])
+})

@@ -373,6 +373,23 @@ test.skipIf(noBrowser).each([
   await until('one stream', async () => (await getTopic(writer, 'a'))?.subscribers === 1)
 })
 
+test.skipIf(noBrowser)('tabs whose user is unknown share a stream only if they have a name', async () => {
+  const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})
+  const node = await startNode('--auto-create', '--cors-origin', chromium.url)
+  const writer = createClient({url: node.url})
+  const examples = [
+    {options: {credentials: 'include'}, streams: 2},
+    {options: {token: 'opaque'}, streams: 2},
+    {options: {credentials: 'include', name: 'tabs of ada'}, streams: 1},
+  ]
+
+  for (const [n, {options, streams}] of examples.entries()) {
+    const open = (): Promise<Page> => openTab(chromium, {url: node.url, ...options}, [`topic${n}`])
+    await waitFor([await open(), await open()], (await writer.publish(`topic${n}`, 1)).id)
+    await until(`${streams} streams`, async () => (await getTopic(writer, `topic${n}`))?.subscribers === streams)
+  }
+})
+
 describe.skipIf(noBrowser)('tabs of two releases', () => {
   /** The page and the package under `/next`, with another version. */
   function nextRelease(): Record<string, string> {

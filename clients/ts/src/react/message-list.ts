@@ -24,24 +24,23 @@ export function createForwardingList(add: (message: Message) => void): MessageLi
   return {add, delete() {}, list: () => empty}
 }
 
-/** The last `keep` messages, oldest first. `onDrop` is called whenever an older one is removed. */
-export function createRecentList(keep: number, onDrop?: () => void): MessageList {
+/** The last `keep` messages of one topic, oldest first. */
+export function createRecentList(keep: number): MessageList {
   const messages: Message[] = []
   let copy: readonly Message[] | undefined
+  const clear = (): void => {
+    messages.length = 0
+    copy = undefined
+  }
+
   return {
     add(message) {
       messages.push(message)
-      if (messages.length > keep) {
-        messages.shift()
-        onDrop?.()
-      }
+      if (messages.length > keep) messages.shift()
       copy = undefined
     },
-    delete() {},
-    clear() {
-      messages.length = 0
-      copy = undefined
-    },
+    delete: clear,
+    clear,
     list: () => (copy ??= [...messages]),
   }
 }

@@ -1,5 +1,6 @@
 import {RefusedError} from '../error.js'
 import type {Client, Cursor, Gap, StartPosition, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
+import {contextOf} from '../internals.js'
 import {report} from '../subscriber.js'
 import {createListeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
@@ -97,7 +98,8 @@ export function createMessageStore(
           if (gap.reason === 'epoch') startOver()
           if (options.ignoreGaps) return
           change({gap})
-          options.onGap?.(gap)
+          const onGap = options.onGap ?? contextOf(client)?.onGap
+          onGap?.(gap)
         },
         onDeleted(topic) {
           shown.delete(topic)

@@ -1,7 +1,8 @@
 import {RefusedError} from '../error.js'
+import {checkOptions} from '../known-options.js'
 import type {Member} from '../presence-snapshot.js'
 import {topicPath} from '../publish.js'
-import {send, type AnyClient, type RequestOptions} from '../topics.js'
+import {REQUEST_OPTION_NAMES, send, type AnyClient, type RequestOptions} from '../topics.js'
 import {idText, type Id} from './topic-name.js'
 
 /** The largest page that the broker gives. */
@@ -23,6 +24,7 @@ export async function getMembers<Data = unknown>(
   topic: string,
   options?: RequestOptions,
 ): Promise<Member<Data>[]> {
+  checkOptions('getMembers', options, REQUEST_OPTION_NAMES)
   const members: Member<Data>[] = []
   const query = new URLSearchParams({limit: `${PAGE_MEMBERS_MAX}`})
   for (;;) {
@@ -42,6 +44,7 @@ export async function getMembers<Data = unknown>(
  * percent-encoded.
  */
 export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
+  checkOptions('isOnline', options, REQUEST_OPTION_NAMES)
   if (user === '.' || user === '..') throw new RangeError(`the id "${user}" can't be part of a URL`)
   const path = `/users/${encodeURIComponent(idText(user))}/presence`
   return ((await send(client, 'GET', path, 'online', undefined, options)) as {online: boolean}).online

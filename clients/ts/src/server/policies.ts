@@ -1,5 +1,15 @@
+import {checkOptions} from '../known-options.js'
 import type {Retention} from '../message.js'
-import {ignore, send, type AnyClient, type RequestOptions, type TopicSettings} from '../topics.js'
+import {
+  checkRetention,
+  ignore,
+  REQUEST_OPTION_NAMES,
+  send,
+  SETTING_NAMES,
+  type AnyClient,
+  type RequestOptions,
+  type TopicSettings,
+} from '../topics.js'
 
 /** The settings that new topics get. Omitted settings use the nodes' defaults. */
 export interface PolicySettings extends TopicSettings {
@@ -25,16 +35,21 @@ export async function setPolicy(
   settings: PolicySettings,
   options?: RequestOptions,
 ): Promise<Policy> {
+  checkOptions('a policy', settings, ['retention', 'autoCreate', ...SETTING_NAMES])
+  checkRetention(settings.retention)
+  checkOptions('setPolicy', options, REQUEST_OPTION_NAMES)
   return (await send(client, 'PUT', policyPath(pattern), 'pattern', settings, options)) as Policy
 }
 
 /** Returns all policies, sorted by the bytes of their patterns. Requires the `admin` permission. */
 export async function listPolicies(client: AnyClient, options?: RequestOptions): Promise<Policy[]> {
+  checkOptions('listPolicies', options, REQUEST_OPTION_NAMES)
   return ((await send(client, 'GET', '/policies', 'policies', undefined, options)) as {policies: Policy[]}).policies
 }
 
 /** Deletes the policy of a pattern, if it has one. Requires the `admin` permission. */
 export async function deletePolicy(client: AnyClient, pattern: string, options?: RequestOptions): Promise<void> {
+  checkOptions('deletePolicy', options, REQUEST_OPTION_NAMES)
   await send(client, 'DELETE', policyPath(pattern), '', undefined, options).catch(ignore('policy-not-found'))
 }
 

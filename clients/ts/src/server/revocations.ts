@@ -1,4 +1,5 @@
-import {ignore, send, type AnyClient, type RequestOptions} from '../topics.js'
+import {checkOptions} from '../known-options.js'
+import {ignore, REQUEST_OPTION_NAMES, send, type AnyClient, type RequestOptions} from '../topics.js'
 import {idText, type Id} from './topic-name.js'
 
 /**
@@ -17,6 +18,7 @@ export async function revoke(
   target: RevokedTokens | {readonly ticket: string},
   options?: RequestOptions,
 ): Promise<void> {
+  checkOptions('revoke', options, REQUEST_OPTION_NAMES)
   await send(client, 'POST', '/revocations', '', fieldsOf(target), options)
 }
 
@@ -25,6 +27,7 @@ export async function revoke(
  * credentials for URLs) that were created with those tokens stay invalid. Requires the `admin` and `lift` permissions.
  */
 export async function lift(client: AnyClient, target: RevokedTokens, options?: RequestOptions): Promise<void> {
+  checkOptions('lift', options, REQUEST_OPTION_NAMES)
   const path = `/revocations?${new URLSearchParams(fieldsOf(target))}`
   await send(client, 'DELETE', path, '', undefined, options).catch(ignore('revocation-not-found'))
 }

@@ -1,3 +1,5 @@
+import {toJson} from '../json.js'
+import {checkOptions} from '../known-options.js'
 import {randomKey} from '../random.js'
 import {binaryString, sign, type SigningAlgorithm} from './signing-key.js'
 import {idText, type Id} from './topic-name.js'
@@ -42,6 +44,24 @@ export interface TokenOptions extends Rights {
   readonly algorithm?: SigningAlgorithm | undefined
 }
 
+const OPTION_NAMES = [
+  'subject',
+  'data',
+  'expiresIn',
+  'tokenId',
+  'audience',
+  'issuer',
+  'keyId',
+  'algorithm',
+  'publish',
+  'subscribe',
+  'manage',
+  'presence',
+  'service',
+  'admin',
+  'lift',
+] as const
+
 /**
  * Returns a signed token with the permissions in `options`, as `repl token create` does.
  *
@@ -49,6 +69,7 @@ export interface TokenOptions extends Rights {
  * @throws {TypeError} The key is missing or unsuitable, or an option has the wrong type.
  */
 export async function signToken(key: string | Uint8Array | undefined, options: TokenOptions = {}): Promise<string> {
+  checkOptions('signToken', options, OPTION_NAMES)
   const {subject, data, expiresIn = 3_600, tokenId, audience, issuer, keyId, algorithm = 'HS256', ...rights} = options
   if (!key) throw new TypeError('signToken has no key: is its variable set?')
   if (!Number.isFinite(expiresIn)) throw new TypeError('`expiresIn` must be a number of seconds')
@@ -65,17 +86,12 @@ export async function signToken(key: string | Uint8Array | undefined, options: T
     repl: {...rightsClaim(rights), data},
   }
 
-  const text = [header, claims].map((part) => base64Url(JSON.stringify(part))).join('.')
+  const text = [header, claims].map((part) => base64Url(toJson(part))).join('.')
   return `${text}.${base64Url(await sign(text, key, algorithm))}`
 }
 
 /** Builds the claim from the granted permissions only, which keeps the token short. */
-function rightsClaim({publish, subscribe, manage, presence, service, admin, lift, ...others}: Rights): object {
-  // Reject unknown options. With a typo such as `sub` for `subject`, the token would have no user, and would stay valid
-  // when that user's tokens are revoked.
-  const [unknown] = Object.keys(others)
-  if (unknown) throw new TypeError(`signToken has no option \`${unknown}\``)
-
+function rightsClaim({publish, subscribe, manage, presence, service, admin, lift}: Rights): object {
   const patterns: unknown[] = [publish, subscribe, manage, presence].flatMap((right) => right || [])
   if (patterns.some((pattern) => typeof pattern !== 'string')) throw new TypeError('each pattern must be a string')
 

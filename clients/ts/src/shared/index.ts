@@ -1,6 +1,7 @@
 import {assembleClient, createClient, type Client} from '../client.js'
 import {createContext} from '../context.js'
-import type {ClientOptions, SchemalessOptions} from '../options.js'
+import {checkOptions} from '../known-options.js'
+import {CLIENT_OPTION_NAMES, type ClientOptions, type SchemalessOptions} from '../options.js'
 import type {MapOf, Schemas, TopicMap} from '../topic-map.js'
 import {connectToHub} from './link.js'
 import {createHubTransport} from './remote.js'
@@ -9,10 +10,10 @@ import {VERSION} from './version.js'
 /** Options for sharing between tabs. */
 export interface SharedOptions {
   /**
-   * Tabs of one origin with the same name and user share one stream, which uses the token of one of those tabs. The
-   * user is identified by the token's `sub` claim, or by the client option `as`. If users authenticate with a session
-   * cookie, include the user's id in `name`. Tabs with different versions of this package never share a stream.
-   * Default: derived from the broker's address.
+   * Names the group of tabs that share a stream, such as `chat of ${userId}`. Tabs that authenticate with a session
+   * cookie, or with a token that has no `sub` claim, share only if you set it: use a name that only this user has.
+   * Without a name, tabs of one origin share a stream if they have the same `url` and user (the token's `sub`, or the
+   * option `as`), or send no credentials. Tabs with different users or versions of this package never share a stream.
    */
   readonly name?: string
   /**
@@ -36,9 +37,12 @@ export function createSharedClient<Map extends TopicMap = TopicMap>(
   options: SchemalessOptions & SharedOptions,
 ): Client<Map>
 export function createSharedClient(options: ClientOptions & SharedOptions): Client {
-  if (!globalThis.navigator?.locks) return createClient(options as SchemalessOptions)
+  checkOptions('createSharedClient', options, [...CLIENT_OPTION_NAMES, 'name', 'worker'])
+  const {name, worker = newWorker, ...clientOptions} = options
+  if (!globalThis.navigator?.locks) return createClient(clientOptions as SchemalessOptions)
 
-  const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = newWorker} = options
+  const {url, credentials, tokenFor} = options
+  const group = name || `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`
   const context = createContext(options)
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
 
@@ -46,8 +50,9 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   const transport = createHubTransport(options, context, (user, closed) => {
     // Tabs with `tokenFor` have a separate hub, since a tab with `token` couldn't fetch tokens for their topics.
     // So do tabs with `credentials`, since a hub has the setting of its first tab.
-    const hubName = [VERSION, options.credentials, options.tokenFor && 'tokenFor', name, user].filter(Boolean).join(' ')
-    connectToHub(transport, {name: hubName, worker: hasWorker ? () => worker(hubName) : undefined, closed})
+    const hubName = [VERSION, credentials, tokenFor && 'tokenFor', group, user].filter(Boolean).join(' ')
+    const mayShare = user !== undefined || !!name
+    connectToHub(transport, {name: mayShare ? hubName : undefined, worker: hasWorker ? worker : undefined, closed})
   })
   return assembleClient(options, context, transport)
 }

@@ -8,8 +8,9 @@ import {VERSION} from './version.js'
 
 /** How a tab finds the hub: the worker or tab that owns the shared stream. */
 export interface LinkOptions {
-  readonly name: string
-  readonly worker: (() => SharedWorker) | undefined
+  /** Without a name, the tab runs a hub for itself. */
+  readonly name: string | undefined
+  readonly worker: ((name: string) => SharedWorker) | undefined
   /** Aborts when the tab leaves the hub. */
   readonly closed: AbortSignal
 }
@@ -56,7 +57,7 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
     // The hub waits for this lock to learn that the tab is gone.
     const hasLock = await holdLock(tabLock(tab), signal)
     if (signal.aborted) return
-    if (!hasLock || !canShare) return linkOwnHub(tab, signal)
+    if (!name || !hasLock || !canShare) return linkOwnHub(tab, signal)
 
     const timer = setInterval(() => {
       const unanswered = remote.ping()
@@ -70,14 +71,14 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
     void aborted(signal).then(() => clearInterval(timer))
 
     try {
-      if (worker) return linkWorker(tab, worker(), signal)
+      if (worker) return linkWorker(tab, worker(name), signal)
     } catch {
       // The worker's script is cross-origin, or a content security policy forbids it. Let a tab own the stream instead.
       worker = undefined
     }
 
     try {
-      linkTabs(tab, steal, signal)
+      linkTabs(name, tab, steal, signal)
     } catch {
       stopSharing()
     }
@@ -109,7 +110,7 @@ export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkO
     remote.attach((message) => port.postMessage({from: tab, message}))
   }
 
-  const linkTabs = (tab: string, steal: boolean, signal: AbortSignal): void => {
+  const linkTabs = (name: string, tab: string, steal: boolean, signal: AbortSignal): void => {
     const channel = new BroadcastChannel(name)
     const post = (message: ToHub): void => channel.postMessage({from: tab, message} satisfies ChannelMessage)
     channel.onmessage = ({data}: MessageEvent<ChannelMessage>) => {

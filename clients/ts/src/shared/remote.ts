@@ -27,7 +27,8 @@ export interface HubTransport extends Transport {
 
 /**
  * Creates the transport of a tab that shares a stream. Each user has their own hub, so `connect` is called once the tab
- * has a subscription and its token shows the user. `left` aborts when the user changes, or the last subscription ends.
+ * has a subscription and its token. `user` is empty if the tab sends no credentials, and `undefined` if they don't show
+ * the user. `left` aborts when the user changes, or the last subscription ends.
  */
 export function createHubTransport(
   options: ClientOptions,
@@ -50,6 +51,7 @@ export function createHubTransport(
   let hubAheadMs = -Infinity
   /** Set while the tab is connected to a hub. Aborting it disconnects the tab. */
   let link: AbortController | undefined
+  let linkedUser: string | undefined
   let syncing: AbortController | undefined
   let releaseToken: () => void
   /** Whether the hub has yet to be told that rights have changed. */
@@ -59,6 +61,11 @@ export function createHubTransport(
    * accepts or denies a token, and when the application subscribes or calls `refreshToken`.
    */
   let untriedUsers = 0
+
+  const identifyUser = (): string | undefined => {
+    const isAnonymous = tokens.isAbsent() && !context.sendsCookies()
+    return tokens.user || options.as || (isAnonymous ? '' : undefined)
+  }
 
   /** Waits for the token, connects to the hub if necessary, and sends it any pending refresh and new subscriptions. */
   const sync = (): void => {
@@ -71,7 +78,8 @@ export function createHubTransport(
       if (!link) {
         link = new AbortController()
         onAbort(link.signal, wakeups.listen(forwardWakeup))
-        connect(tokens.user || options.as, link.signal)
+        linkedUser = identifyUser()
+        connect(linkedUser, link.signal)
       }
       if (!hub) return
 
@@ -197,13 +205,16 @@ export function createHubTransport(
   }
 
   tokens.listen((change) => {
-    if (change === 'token') return
-    if (change === 'user') {
-      untriedUsers++
-      leave()
-    } else {
+    // A token that names no user is no change of user, but it must not reach the hub of anonymous tabs.
+    const isSameHub = !link || identifyUser() === linkedUser
+    if (change === 'token' && isSameHub) return
+
+    if (change === 'refresh') {
       untriedUsers = 0
       mustRefresh = true
+    } else {
+      untriedUsers++
+      leave()
     }
     sync()
   })

@@ -10,6 +10,8 @@ import {join, resolve} from 'node:path'
 import process from 'node:process'
 import {setTimeout as sleep} from 'node:timers/promises'
 
+import {checkOptions} from '../known-options.js'
+
 export interface BrokerOptions {
   /** The path of a settings file. */
   readonly config?: string | undefined
@@ -59,6 +61,7 @@ exit $status`
  * @throws {Error} The binary is not installed, or doesn't start. The message says why.
  */
 export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
+  checkOptions('startBroker', options, ['config', 'env', 'args', 'program'])
   const {config, env, args = [], program = packagedProgram() ?? 'repl'} = options
   const directory = await mkdtemp(join(tmpdir(), 'repl-'))
   const readyFile = join(directory, 'ready')

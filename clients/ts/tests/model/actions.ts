@@ -2,6 +2,7 @@
 import type {StartPosition} from '../../src/index.js'
 import {failTokenRoute} from './faults.js'
 import {ListWatch} from './page/list.js'
+import {Loop} from './page/loop.js'
 import {Page} from './page/page.js'
 import {MembersWatch, StatusWatch} from './page/presence.js'
 import {publish} from './page/publish.js'
@@ -43,6 +44,9 @@ export const TAB_ACTIONS: readonly Action[] = [
   navigateDuringRenewal,
   navigateDuringRenewal,
 ]
+
+/** Every scenario with `for await` loops has these too. */
+export const LOOP_ACTIONS: readonly Action[] = [startLoop, startLoop]
 
 /** A scenario has some of these features, since a few that meet often find more than all at once. */
 export const FEATURES: Readonly<Record<string, readonly Action[]>> = {
@@ -86,6 +90,15 @@ function subscribeWithHistory(page: Page, random: Random): void {
     {since: new Date(clock.date() - random.between(0, 3_000))},
   ])
   read(page, drawNames(random), from)
+}
+
+/** A worker starts, and jobs arrive faster than it handles them. */
+function startLoop(page: Page, random: Random): void {
+  const {broker} = page.world
+  const topic = random.pick(['jobs', 'few', 'few', 'none'])
+  const from = random.pick(['now', 'earliest', {after: broker.log.cursor(random.between(0, broker.log.position))}])
+  new Loop(page, topic, from, random.fork())
+  repeat(page, random.pick([1, 4]), random.pick([0, 100]), () => page.world.publish(topic))
 }
 
 /** As the rows of a table do when they appear one after another, while their values change. */

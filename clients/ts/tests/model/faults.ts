@@ -4,11 +4,11 @@ import type {World} from './world/world.js'
 
 export type Fault = (world: World, random: Random) => void
 
+/** The faults that delay requests, and fail none. */
+export const NETWORK_FAULTS: readonly Fault[] = [cut, silence, loseLeader, moveStreams]
+
 export const FAULTS: readonly Fault[] = [
-  cut,
-  silence,
-  loseLeader,
-  moveStreams,
+  ...NETWORK_FAULTS,
   restore,
   failGateway,
   limitStreams,

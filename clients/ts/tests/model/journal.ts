@@ -24,6 +24,9 @@ export type Violation =
   | '9: something is late without a fault'
   | '10: a publish is sent as another user'
   | "10: a new subscription has the previous user's permissions"
+  | "10: a tab gets the previous user's message"
+  | '11: a cursor is ahead of its loop'
+  | '11: a loop throws without a reason'
   | 'the client reports an uncaught error'
 
 /** What has happened in one run. */

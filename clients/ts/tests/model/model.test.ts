@@ -19,6 +19,8 @@ const COVERAGE = {
   latest: ['publish (latest)', 'replaced'],
   tabs: ['tab closes (hub in a tab)', 'tab closes (hub in a worker)'],
   users: ['sign in', 'sign out', 'publish fails (user-changed)', 'subscription fails (unauthenticated)'],
+  cookies: ['cookie tab', 'cookie tab (named)', 'publish fails (closed)'],
+  loops: ['loop gets', 'loop throws'],
   presence: ['join or leave', 'members', 'status'],
   lists: ['rows', 'removal', 'bulk update', 'reload', 'load fails'],
   transports: ['live (stream)', 'live (polling)', 'live (buffered)'],

@@ -1,4 +1,5 @@
-import {BASIC_ACTIONS, FEATURES, load, TAB_ACTIONS} from './actions.js'
+import {BASIC_ACTIONS, FEATURES, load, LOOP_ACTIONS, TAB_ACTIONS, type Action} from './actions.js'
+import {useCookies} from './cookies.js'
 import {FAULTS} from './faults.js'
 import type {Library} from './library.js'
 import {Page} from './page/page.js'
@@ -24,11 +25,21 @@ const IDLE_AFTER_MS = 10_000
 /** Runs a build of the client through the scenario of a seed. Runs must not overlap, since they replace globals. */
 export async function run(library: Library, seed: number): Promise<World> {
   const random = new Random(seed)
-  const world = new World(drawSettings(random), random.fork())
+  const settings = drawSettings(random)
+  // The seed itself selects cookies and loops, so that the seeds of known bugs, which are odd, keep their scenarios.
+  const hasCookies = seed % 10 === 0 && settings.runtime !== 'server'
+  const loopActions = seed % 4 === 0 ? LOOP_ACTIONS : []
+
+  const world = new World(hasCookies ? {...settings, connections: Infinity} : settings, random.fork())
   const restoreGlobals = replaceGlobals(world)
   try {
+    if (hasCookies) {
+      await useCookies(world, library, random)
+      return world
+    }
+
     const page = new Page(world, library)
-    await act(page, random)
+    await act(page, random, loopActions)
     if (world.settings.ending !== 'close early') await recover(page)
     await end(page)
     return world
@@ -38,11 +49,11 @@ export async function run(library: Library, seed: number): Promise<World> {
 }
 
 /** Each step has its own generator, so that every build of the client meets the same steps. */
-async function act(page: Page, random: Random): Promise<void> {
+async function act(page: Page, random: Random, moreActions: readonly Action[]): Promise<void> {
   const {library, tabs, world} = page
   const hasTabs = world.settings.hub !== 'none'
   const features = Object.values(FEATURES).filter(() => random.oneIn(3))
-  const actions = [...BASIC_ACTIONS, ...features.flat(), ...(hasTabs ? TAB_ACTIONS : [])]
+  const actions = [...BASIC_ACTIONS, ...features.flat(), ...(hasTabs ? TAB_ACTIONS : []), ...moreActions]
   const faults = world.settings.hasFaults ? FAULTS.filter(() => random.oneIn(4)) : []
 
   if (faults.length > 0 && random.oneIn(3)) random.pick(faults)(world, random.fork())

@@ -11,8 +11,8 @@ Object.assign(globalThis, {
   start(url: string) {
     createRoot(document.body).render(
       <ReplProvider client={createClient({url})}>
-        <OldestValue topic="cut" from="earliest" />
-        <OldestValue topic="whole" from="earliest" keep={Infinity} />
+        <OldestValue topic="whole" from="earliest" />
+        <OldestValue topic="last" from={{last: 120}} />
         <OldestValue topic="limited" from="earliest" keep={100} />
         <OldestValue topic="recent" />
       </ReplProvider>,

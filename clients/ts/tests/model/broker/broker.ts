@@ -1,5 +1,5 @@
 import type {Acknowledgement, Clock} from '../../../src/index.js'
-import {includes, isPattern, narrow} from '../topics.js'
+import {includes, isPattern, narrow, RETENTION} from '../topics.js'
 import {sendJson, sendProblem, STREAM_HEADERS, type HttpRequest, type HttpResponse} from './http.js'
 import {Log, type Content} from './log.js'
 import {Presence} from './presence.js'
@@ -49,6 +49,7 @@ export class Broker {
     if (pathname === '/cluster') return sendJson(response, 200, {nodes: []})
     if (request.method === 'POST' && pathname.startsWith('/topics/'))
       return this.#servePublish(request, claims, response)
+    if (pathname.startsWith('/topics/')) return this.#serveRetention(request, claims, response)
     throw new Error(`the model's broker has no route for ${request.method} ${pathname}`)
   }
 
@@ -129,6 +130,14 @@ export class Broker {
     }
     const {id, repeated} = this.publish(topic, {key: headers['idempotency-key'], ...(JSON.parse(body) as Content)})
     sendJson(response, repeated ? 200 : 201, this.log.toJson(this.log.entryAt(id)))
+  }
+
+  /** Responds with the only part of a topic's description that the client reads. */
+  #serveRetention({url}: HttpRequest, {repl}: Claims, response: HttpResponse): void {
+    const topic = decodeURIComponent(url.pathname.slice('/topics/'.length))
+    const isVisible = this.log.topics.has(topic) && includes(repl.subscribe ?? [], topic)
+    if (!isVisible) return sendProblem(response, 404, 'topic-not-found')
+    sendJson(response, 200, {retention: {maxMessages: RETENTION[topic] ?? Number.MAX_SAFE_INTEGER}})
   }
 
   #serveBufferingCheck(response: HttpResponse): void {

@@ -39,6 +39,8 @@ export class Page {
   blindRefreshes = 0
   /** The topics that the page has tried to publish to. */
   readonly publishedTopics = new Set<string>()
+  /** The topics that loops have read. The client may ask for their retention, even as a loop ends. */
+  readonly loopTopics = new Set<string>()
   /** When publishes have failed for lack of a permission. */
   readonly publishRejections: number[] = []
   /** Called when this tab begins to fetch a token because another was rejected. */
@@ -171,7 +173,7 @@ export class Page {
 
   #isReading(topic: string): boolean {
     const {clock, isUnhindered, roundTripMsMax, settings} = this.world
-    if ([...this.watchers].some(({names}) => names.includes(topic))) return true
+    if (this.loopTopics.has(topic) || [...this.watchers].some(({names}) => names.includes(topic))) return true
 
     const releasedAt = this.#releasedAt.get(topic)
     if (settings.hub === 'none' || releasedAt === undefined) return false

@@ -96,11 +96,18 @@ class Publish {
     if (isForbidden(error)) return this.#mayBeForbidden()
     if (error.code === 'user-changed') return account !== this.#account || page.blindRefreshes > this.#blindRefreshes
     if (error.code === 'unauthenticated') return page.world.wasSignedOutSince(this.#account)
+    if (error.code === 'closed') return this.#mayHaveOnlyCookies()
     if (error.code === 'invalid-token') return tokenRoute.firstStaleAt !== undefined
     if (this.#value.text === BLOCKED) return error.code === (hidesProxyErrors ? 'unreachable' : 'status-403')
 
     const mayBeStale = !isUnhindered || clock.date() - this.#calledAt >= LATEST_TIMEOUT_MS
     return this.#value.latest && mayBeStale && error instanceof page.library.UnavailableError
+  }
+
+  /** While nobody is signed in, the token is empty. */
+  #mayHaveOnlyCookies(): boolean {
+    const {isClosed, world} = this.#page
+    return isClosed && world.settings.runtime === 'same-origin page' && world.wasSignedOutSince(this.#account)
   }
 
   /** The user must have lacked the permission, unless the client could not fetch a token that has it. */

@@ -51,6 +51,8 @@ export class Budget {
   countRequest(request: HttpRequest): void {
     // The broker paces the polls that continue a complete one.
     if (continuesPoll(request)) return
+    // A loop asks about each gap, which a topic that keeps no messages may have with every poll.
+    if (request.method === 'GET' && request.url.pathname.startsWith('/topics/')) return
     if (++this.#spent.requests > this.#limit('requests')) {
       this.#world.journal.violate('4: too many requests', `${this.#spent.requests}`)
     }

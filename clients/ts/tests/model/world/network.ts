@@ -7,6 +7,8 @@ export const BROKER_URL = 'https://broker.invalid'
 /** The client's `fetch`, with latency, CORS, and a browser's limit on connections. */
 export class Network {
   readonly open = new Set<Connection>()
+  /** Whether requests carry the session cookie of the user who is signed in. */
+  sendsCookie = false
   #requests = 0
   /** The requests that wait for a free connection. */
   readonly #queued = new Map<Connection, HttpRequest>()
@@ -22,6 +24,7 @@ export class Network {
     if (init.signal?.aborted) return Promise.reject(init.signal.reason)
 
     const request = toRequest(`${url}`, init)
+    if (this.sendsCookie) this.#addCookie(request)
     const label = `r${++this.#requests}`
     journal.record(
       'request',
@@ -66,6 +69,17 @@ export class Network {
   silence(ms: number): void {
     this.#silentUntil = this.#world.clock.now() + ms
     for (const connection of this.open) connection.isSilent = true
+  }
+
+  /** The broker resolves a cookie to the same claims as a token, so the model sends one. */
+  #addCookie({headers, body}: HttpRequest): void {
+    const {account, journal, tokenRoute} = this.#world
+    Object.assign(headers, {authorization: tokenRoute.sign(account, 0, 3_600)})
+
+    for (const [, author] of body.matchAll(/"author":"(\w*)"/g)) {
+      if (author !== account.user)
+        journal.violate('10: a publish is sent as another user', `${author} as ${account.user}`)
+    }
   }
 
   #sendQueued(): void {

@@ -1,0 +1,41 @@
+// A page of history doesn't say whether messages before it are gone. The beginning of a stream does.
+import {connect} from './connection.js'
+import type {Cursor} from './cursor.js'
+import {parse} from './dispatcher.js'
+import type {send} from './http.js'
+import type {Gap} from './message.js'
+import {onAbort, throwIfAborted} from './signal.js'
+import type {AnyClient, RequestOptions} from './topics.js'
+
+/** Returns the gap that a subscription to `topic` would get if it resumed from `after`. */
+export async function probeGap(
+  client: AnyClient,
+  topic: string,
+  after: Cursor,
+  options: RequestOptions,
+): Promise<Gap | undefined> {
+  // With `match`, the user doesn't become a member of the topic. With `wait`, a proxy that buffers passes the response.
+  const path = `/sse?${new URLSearchParams({match: topic, after, wait: '0s'})}`
+  const {body} = await client.request({path, topics: [topic], send: readUntilGap, ...options})
+  return body as Gap | undefined
+}
+
+/** Reads a poll up to its first gap or message. The response's body is that gap. */
+const readUntilGap: typeof send = async (context, url, token, {path, signal}) => {
+  let gap: unknown
+  let isDecided = false
+  const connection = connect(context, url, path, token, {
+    event({type, data}) {
+      const isMessage = !type.startsWith('repl.')
+      if (isDecided || !(isMessage || type === 'repl.gap' || type === 'repl.poll')) return
+
+      isDecided = true
+      if (type === 'repl.gap') gap = parse(data)
+      connection.close()
+    },
+  })
+
+  await connection.ended.finally(onAbort(signal, connection.close))
+  throwIfAborted(signal)
+  return {status: 200, body: gap}
+}
