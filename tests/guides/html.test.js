@@ -76,4 +76,14 @@ test('htmx, Turbo and Datastar show each fragment once, while a node is killed a
     await page.getByText('Hello').waitFor()
     assert.deepEqual(await page.locator('ul > li').allTextContents(), ['From the database', 'Hello'])
   })
+
+  await t.test("htmx 2 repeats nothing after a proxy's 502", async () => {
+    const {page, publish} = pages.find(({name}) => name === 'htmx 2')
+    await page.route(/\/sse\?/, (route) => route.fulfill({status: 502, headers: {'Access-Control-Allow-Origin': site, 'Access-Control-Allow-Credentials': 'true'}}), {times: 1})
+    await second.run()
+    await first.kill()
+    await run(publish)
+    await page.getByText('Hello').waitFor()
+    assert.deepEqual(await page.locator('ul > li').allTextContents(), [...texts, 'Hello'])
+  })
 })

@@ -85,6 +85,13 @@ test('the recipes for users who have gone', {skip: process.env.NO_SDKS, timeout}
     await workspace.startBroker(SHORT_GRACE + WEBHOOK.broker)
     await follow(() => run(WEBHOOK.receiver), {ada: 'user:eve', bob: 'user:max', job: 'jobs:2'})
   })
+
+  await t.test('push the messages of a recreated topic behind the webhook', async () => {
+    const receiver = run(WEBHOOK.receiver)
+    await fetch(`${workspace.brokerUrl}/topics/user:max`, {method: 'DELETE'})
+    await run(`repl topic create user:max && repl pub user:max '"Again"'`).waitForSuccess()
+    await receiver.waitForOutput('push to user:max "Again"')
+  })
 })
 
 function pushesOf({output}) {
