@@ -31,6 +31,7 @@ const OFFLINE_MS = 30_000
 const PAGE_FAULTS = [
   {name: 'cut connections', isCore: true, strike: cut},
   {name: 'reloads', strike: ({page}) => page.reload()},
+  {name: 'remounts', points: ['after answer 3', 'within pay', 'within answer 6'], strike: ({page}) => page.evaluate(() => void window.remount())},
   {name: 'silent connections', points: ['after answer 3', 'within answer 6'], strike: ({network}) => network.fallSilent()},
   {name: '30 s offline', points: ['within pay'], strike: goOffline},
 ]
@@ -103,6 +104,7 @@ test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, 
         await Promise.all([once(response, 'close'), chat.act('stop')])
         const isIdle = ({isBusy}) => !isBusy
         await chat.untilShown('', isIdle)
+        await dropSavedEvents(chat)
         await Promise.all([chat.page.waitForEvent('response', (reply) => reply.url().includes('/answers/')), chat.page.reload()])
         await chat.untilShown(point === 'before answer 1' ? '' : 'begin 1.', isIdle)
         assert.deepEqual([chat.requests.length, chat.toolCalls.length, chat.posted.size], before)
@@ -111,8 +113,73 @@ test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, 
         await chat.ask('Thanks')
         await chat.untilShown(`end ${before[0] + 1}.`, isIdle)
         assert.equal(chat.toolCalls.length, before[1])
+        const isInterrupted = point === 'within pay' && framework.name === 'the AI SDK'
+        if (isInterrupted) assert.match(JSON.stringify(chat.requests.at(-1)), /The tool may have run/)
       })
     }
+
+    await testEach(t, "stops at the framework's own call", async (t, framework) => {
+      const chat = await open(t, framework)
+      const tool = await payUpTo(chat, 'within pay')
+      const hasAbort = await chat.page.evaluate(() => 'abort' in window.driver)
+      await Promise.all([once(tool, 'close'), chat.act(hasAbort ? 'abort' : 'stop')])
+    })
+
+    await t.test("stops the run that TanStack AI's reload() replaces", async (t) => {
+      const chat = await open(t, frameworks.find(({name}) => name === 'TanStack AI'))
+      const answer = await payUpTo(chat, 'within answer 1')
+      await Promise.all([once(answer, 'close'), chat.act('regenerate')])
+      await chat.untilShown('end 2.')
+    })
+
+    await testEach(t, 'pays once if two tabs approve, and continues in the second if the first is closed', async (t, framework) => {
+      const chat = await open(t, framework)
+      await chat.ask('Pay')
+      await chat.untilShown('end 1.', asksApproval)
+      const tab = await chat.openTab()
+      await tab.untilShown('end 1.', asksApproval)
+
+      const paying = pauseAt(chat, 'within pay')
+      await Promise.all([chat.act('approve', true), tab.act('approve', true), paying])
+      await chat.page.close()
+      chat.proceed()
+      await tab.untilShown('end 2.', ({isBusy}) => !isBusy)
+      assert.deepEqual([chat.toolCalls, chat.requests.length], [['pay'], 2])
+    })
+
+    await testEach(t, 'answers a question that exceeds the storage, and restores no older chat', async (t, framework) => {
+      const chat = await open(t, framework)
+      await chat.ask('Hello')
+      await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
+      await chat.page.evaluate(() => (sessionStorage.filler = 'x'.repeat(5 * 2 ** 20 - 50_000)))
+      await chat.ask(`Look at ${'x'.repeat(100_000)}`)
+      await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+      await chat.ask('Thanks')
+      await chat.untilShown('end 3.', ({isBusy}) => !isBusy)
+      assert.doesNotMatch(await chat.page.evaluate(() => sessionStorage['repl.run:/answers']), /Hello/)
+    })
+
+    await testEach(t, "isn't shown to the next user of the tab", async (t, framework) => {
+      const chat = await open(t, framework)
+      await chat.ask('Hello')
+      await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
+      await chat.page.evaluate(() => (sessionStorage.user = 'bob'))
+      await chat.page.reload()
+      await until('the erasure', () => chat.page.evaluate(() => sessionStorage['repl.run:/answers'] === 'null'))
+      assert.deepEqual((await chat.untilShown('')).messages, [])
+    })
+
+    await run("repl policy set 'answers:*' --auto-create true --end-after 30s").waitForSuccess()
+    // This topic is younger than the runs' last events, and ends after the same time.
+    const outlastIdleTime = barrier(frameworks.length, () => run('repl pub answers:idle 1\nrepl sub answers:idle --from earliest').waitForExit())
+    await testEach(t, 'outlasts the idle time of its topic within a tool', async (t, framework) => {
+      const chat = await open(t, framework)
+      await payUpTo(chat, 'within pay')
+      await outlastIdleTime()
+      chat.proceed()
+      await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+    })
+    await run("repl policy set 'answers:*' --auto-create true --end-after 30m").waitForSuccess()
 
     const failures = {
       "the model's connection breaks": (response) => response.destroy(),
@@ -155,19 +222,44 @@ test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, 
     assert.match(error, /The writer fell silent/)
   })
 
-  const forget = barrier(frameworks.length, () =>
+  // Both tests start their runs before the topics are deleted, and their next questions afterwards.
+  const forget = barrier(2 * frameworks.length, () =>
     run("repl topic delete --match 'answers:*'\nrepl policy set 'answers:*' --auto-create true --end-after 1s").waitForSuccess())
-  await testEach(t, 'shows an error and pays once if it is reloaded after the broker has forgotten it', async (t, framework) => {
+  const remember = barrier(2 * frameworks.length, () =>
+    run("repl policy set 'answers:*' --auto-create true --end-after 30m").waitForSuccess())
+
+  /** Pays, and reloads after the broker has forgotten that. Returns the history that the model gets with the next question. */
+  const reloadLate = async (t, framework, leave, untilRestored) => {
     const chat = await Chat.open(t, model, framework.backends[1], framework.path)
     await payUpTo(chat, 'within answer 2')
     chat.proceed()
     await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+    await chat.untilSaved()
+    await leave(chat)
 
     await forget()
     await chat.page.reload()
-    await chat.until('an error', ({error}) => error)
-    assert.deepEqual([chat.toolCalls, chat.requests.length, chat.posted.size], [['pay'], 2, 2])
-  })
+    await untilRestored(chat)
+    await remember()
+    await chat.ask('Thanks')
+    await chat.until('the answer', ({text}) => text.includes('end 3.'))
+    assert.deepEqual([chat.toolCalls, chat.requests.length], [['pay'], 3])
+    return JSON.stringify(chat.requests.at(-1))
+  }
+
+  await t.test('is reloaded after the broker has forgotten it', {concurrency: true}, (t) => Promise.all([
+    testEach(t, 'and continues with its tool calls if the page has seen its end', async (t, framework) => {
+      const untilRestored = (chat) => chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+      assert.match(await reloadLate(t, framework, () => {}, untilRestored), /The result of pay/)
+    }),
+    testEach(t, 'and shows an error otherwise, and never continues without them', async (t, framework) => {
+      const untilFailed = (chat) => chat.until('an error', ({error, isBusy}) => error && !isBusy)
+      const history = await reloadLate(t, framework, dropSavedEvents, untilFailed)
+      // Only LangGraph's server has the history itself.
+      if (framework.name === 'LangGraph') assert.match(history, /The result of pay/)
+      else assert.doesNotMatch(history, /Pay/)
+    }),
+  ]))
 })
 
 /** Holds the whole conversation, and returns its record. */
@@ -185,19 +277,37 @@ async function converse(chat) {
 /** Asks to pay, and approves that. Returns the response of the model or tool that then waits at a point for `chat.proceed`. */
 async function payUpTo(chat, point) {
   let waiting
-  chat.onPoint = (reached, response) => reached === point && new Promise((resolve) => {
-    waiting = response
-    chat.proceed = resolve
-  })
+  pauseAt(chat, point).then((response) => (waiting = response))
 
   await chat.ask('Pay')
   if (!point.endsWith('answer 1')) {
-    await chat.untilShown('end 1.', ({asksApproval, isBusy}) => asksApproval && !isBusy)
+    await chat.untilShown('end 1.', asksApproval)
     await chat.act('approve', true)
   }
   await chat.untilShown('', () => waiting)
   await untilFirstWords(chat, point)
   return waiting
+}
+
+/** Resolves with the response of the model or tool that reaches a point. It waits there for `chat.proceed`. */
+function pauseAt(chat, point) {
+  return new Promise((onReached) => {
+    chat.onPoint = (reached, response) => reached === point && new Promise((resolve) => {
+      chat.proceed = resolve
+      onReached(response)
+    })
+  })
+}
+
+function asksApproval(view) {
+  return view.asksApproval && !view.isBusy
+}
+
+/** Makes the next reload read the run from the broker. */
+function dropSavedEvents(chat) {
+  return chat.page.evaluate((key) => {
+    sessionStorage[key] = JSON.stringify({...JSON.parse(sessionStorage[key]), events: undefined})
+  }, 'repl.run:/answers')
 }
 
 async function untilFirstWords(chat, point) {

@@ -100,7 +100,7 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
   }
 
   await t.test("behind resumingFetch, the AI SDK's Responses provider and AG-UI report a topic that has failed before its first event", async (t) => {
-    await assert.rejects(pipe(client, 'early', Promise.reject(new Error('Overloaded'))))
+    await assert.rejects(pipe(client, 'early', Promise.reject(new Error('password=1'))), /password=1/)
     const route = createServer(async (_, reply) => {
       const {status, headers, body} = await response(client, 'early')
       Readable.fromWeb(body).pipe(reply.writeHead(status, Object.fromEntries(headers)))
@@ -112,12 +112,12 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     const sdk = createOpenAI({apiKey: 'mock', baseURL: url, fetch: resumingFetch})
     const errors = []
     await streamText({model: sdk.responses('mock'), prompt: 'Hello', maxRetries: 0, onError: ({error}) => errors.push(error)}).consumeStream()
-    assert.match(errors.map((error) => error.message ?? JSON.stringify(error)).join(), /Overloaded/)
+    assert.match(errors.map((error) => error.message ?? JSON.stringify(error)).join(), /The writer has failed/)
 
     const {HttpAgent} = await import('@ag-ui/client')
     const reported = []
     await new HttpAgent({url, fetch: resumingFetch}).runAgent({}, {onRunErrorEvent: ({event}) => void reported.push(event.message)})
-    assert.match(reported.join(), /Overloaded/)
+    assert.match(reported.join(), /^The writer has failed\.$/)
   })
 
   await t.test("the turns of Anthropic's tool runner are read, with the names of their events", async () => {
@@ -223,6 +223,15 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     answer.say(1)
     answer.fail('Overloaded')
     await assert.rejects(failed, /Overloaded/)
+  })
+
+  await t.test("readers of the AI SDK's stream don't get its exceptions", async () => {
+    const fetch = () => Promise.reject(Object.assign(new Error('password=1'), {detail: 'password=2'}))
+    const failing = createOpenAI({apiKey: 'mock', fetch}).chat('mock')
+    await assert.rejects(pipe(client, 'ui:thrown', streamText({model: failing, prompt: 'a', onError() {}}).fullStream), /password=1/)
+    const text = await (await response(client, 'ui:thrown')).text()
+    assert.match(text, /The writer has failed/)
+    assert.doesNotMatch(text, /password/)
   })
 
   await t.test("a finish reason that reports an error fails an SDK's stream", async () => {

@@ -76,7 +76,7 @@ export function interpret(values: Values, first: Members, value: Members): Membe
   const {type, errorText, error, finishReason} = value
   if (isPartStream(values, first)) return {type, finishReason, errorText: errorText ?? (error && asException(error))}
 
-  // The AI SDK's `createUIMessageStream` returns a plain stream, which may lack a `finish`. Only its errors are tracked.
+  // The AI SDK's `createUIMessageStream` returns a plain stream, which may lack a `finish`. Only its errors count.
   const affectsOutcome = typeof type === 'string' && (errorText || type === 'finish' || ANSWERS.test(type))
   return affectsOutcome ? {type, errorText, finishReason} : {}
 }

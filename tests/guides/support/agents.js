@@ -71,14 +71,20 @@ function adaptFiles(directory) {
     [/^async function runAgent[^]*?^}/m, "import {runAgent} from './tanstack.mjs'"],
     [/run\.stop\(.*\)/, 'run.stop()'],
     [/path: 'page.js'/, "path: 'public/tanstack.js'"])
-  edit('page.jsx', 'pages/page.jsx', [/from '@ai-sdk\/react'/, "from './ai-sdk-react.js'"])
+  const pageUser = [/'demo'(?= \/\/ YOUR SIGN-IN)/, "sessionStorage.user ?? 'demo'"]
+  edit('clients.mjs', 'clients.mjs', pageUser)
+  edit('page.jsx', 'pages/page.jsx', pageUser,
+    [/from '@ai-sdk\/react'/, "from './ai-sdk-react.js'"],
+    [/^createRoot.*/m, "import {mount} from './mount.js'\nmount(Chat)"])
 }
 
 async function bundlePages(directory) {
   const {build} = await import('esbuild')
   const entryPoints = ['pages/page.jsx', ...PAGES.map((name) => `pages/${name}.js`)]
   mkdirSync(join(directory, 'public'))
-  await build({absWorkingDir: directory, entryPoints, outdir: 'public', bundle: true, minify: true, format: 'esm', jsx: 'automatic'})
+  // Strict Mode works only in React's development build.
+  const define = {'process.env.NODE_ENV': '"development"'}
+  await build({define, absWorkingDir: directory, entryPoints, outdir: 'public', bundle: true, minify: true, format: 'esm', jsx: 'automatic'})
   for (const name of PAGES) {
     writeFileSync(join(directory, `public/${name}.html`), `<!doctype html><main></main><script type="module" src="${name}.js"></script>`)
   }

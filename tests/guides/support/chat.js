@@ -38,6 +38,20 @@ export class Chat {
     return chat
   }
 
+  /** Opens the page again, in a tab that gets a copy of this one's `sessionStorage`. */
+  async openTab() {
+    const tab = new Chat()
+    const opened = this.page.waitForEvent('popup')
+    await this.page.evaluate(() => void window.open(location.href))
+    tab.page = await opened
+    return tab
+  }
+
+  /** Waits until the page has saved the events of its last run. */
+  async untilSaved() {
+    await until('the saved events', () => this.page.evaluate(() => 'events' in JSON.parse(sessionStorage['repl.run:/answers'])))
+  }
+
   async reach(point, response) {
     try {
       await this.onPoint(point, response)

@@ -37,6 +37,9 @@ window.driver = {
     run()
   },
   stop: () => agent.runs.stop(),
+  abort: () => agent.abortRun(),
   view: () => ({messages: agent.messages, isBusy, asksApproval: agent.pendingInterrupts.length > 0, error}),
 }
-if (!isDirect) follow(agent.rejoin())
+// The agent outlives its view, which only rejoins again.
+window.remount = () => (isBusy ? agent.rejoin() : follow(agent.rejoin()))
+if (!isDirect) window.remount()

@@ -12,6 +12,7 @@ export const isDirect = query.has('direct')
  * @property {(approved: boolean) => unknown} approve
  * @property {() => unknown} regenerate
  * @property {() => unknown} stop
+ * @property {() => unknown} [abort] The framework's own way to end a run, if `stop` is another.
  * @property {() => {messages: unknown[], isBusy: boolean, asksApproval: boolean, error?: string}} view
  */
 

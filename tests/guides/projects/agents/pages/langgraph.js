@@ -1,14 +1,13 @@
 import {FetchStreamTransport, useStream} from '@langchain/langgraph-sdk/react'
-import {createElement, useEffect} from 'react'
-import {createRoot} from 'react-dom/client'
+import {useEffect, useState} from 'react'
 
 import {langGraphTransport} from '../clients.mjs'
 import {askCity, isDirect, threadId} from './common.js'
-
-const transport = isDirect ? new FetchStreamTransport({apiUrl: '/direct'}) : langGraphTransport('/answers')
+import {mount} from './mount.js'
 
 function Chat() {
-  const stream = useStream({transport, threadId})
+  const [transport] = useState(() => (isDirect ? new FetchStreamTransport({apiUrl: '/direct'}) : langGraphTransport('/answers')))
+  const stream = useStream({transport, threadId, onStop: transport.runs?.stop})
   const {messages, isLoading, interrupt, error} = stream
   const resume = (value) => stream.submit(null, {command: {resume: value}})
   const cityRequest = !isLoading && interrupt?.value === 'city' ? interrupt.id : undefined
@@ -21,8 +20,9 @@ function Chat() {
     approve: (approved) => resume(approved ? 'yes' : 'no'),
     regenerate: () => stream.submit({messages: [{type: 'remove', content: '', id: messages.at(-1).id}]}),
     stop: () => transport.runs.stop(),
+    abort: () => stream.stop(),
     view: () => ({messages, isBusy: isLoading, asksApproval: interrupt?.value === 'approval', error: error?.message}),
   }
 }
 
-createRoot(document.querySelector('main')).render(createElement(Chat))
+mount(Chat)
