@@ -149,6 +149,12 @@ export function withoutLaterContent(values: Values, event: unknown): unknown {
   return 'finalMessage' in values && type === 'message_start' ? {type, message: {...message, content: []}} : event
 }
 
+/** Removes the methods that `@google/generative-ai` adds to each chunk, and that JSON can't hold. */
+export function withoutHelpers(value: unknown): unknown {
+  if (typeof Object(value).functionCalls !== 'function') return value
+  return Object.fromEntries(Object.entries(value as object).filter(([, member]) => typeof member !== 'function'))
+}
+
 /**
  * Whether a complete response may end with this value. SDKs hide the end marker `[DONE]`, so the last value has to show
  * it. The possible last values are the AI SDK's `finish-step` (last with `sendFinish: false`), OpenAI's chunk with
