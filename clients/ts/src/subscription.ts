@@ -157,7 +157,7 @@ export function subscribe(
       if (endReason) return
       states.received(message)
       begun?.add(message.topic)
-      if (!isBehind()) givenCursor = cursorBefore(message.id)
+      if (!isBehind()) givenCursor = subscriber.cursor && cursorBefore(subscriber.cursor)
       isJoining = false
 
       try {

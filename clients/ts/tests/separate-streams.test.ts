@@ -5,6 +5,8 @@ import {runInNewContext} from 'node:vm'
 import {afterEach, describe, expect, onTestFinished, test, vi} from 'vitest'
 
 import {createClient, publishAll, refreshToken, type Client, type SchemalessOptions} from '../src/index.js'
+import {internals} from '../src/internals.js'
+import type {Transport} from '../src/transport.js'
 import {collect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, until, untilEqual} from './support/cluster.js'
@@ -20,13 +22,16 @@ function start(options: SchemalessOptions): Client {
 
 /** Makes a loop that has as many unread messages as pause its stream. */
 async function stall(client: Client, topic: string): Promise<void> {
-  const loop = client.subscribe(topic)
-  await loop.ready
-  const stored = await publishAll(
+  const [, transport] = internals.get(client.onState) ?? []
+  const add = vi.spyOn(transport as Transport, 'add')
+  const {ready} = client.subscribe(topic)
+  const [subscriber] = add.mock.lastCall ?? []
+  await ready
+  await publishAll(
     client,
     Array.from({length: 1_000}, (_, value) => ({topic, value})),
   )
-  await untilEqual('a full queue', () => loop.cursor, stored.at(-1)?.id)
+  await until('a full queue', () => !!subscriber?.drained())
 }
 
 describe('with a stream for each subscription', () => {

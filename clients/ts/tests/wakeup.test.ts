@@ -183,7 +183,10 @@ describe('a waiting publish', () => {
 
   test('keeps to the `Retry-After` of a rate limit', async () => {
     const page = new Page('rate limit')
-    void page.connect().publish('news', 1)
+    page
+      .connect()
+      .publish('news', 1)
+      .catch(() => {})
     await page.run(1_000)
     await page.dispatch('online')
     expect(page.count('/topics/news')).toBe(1)
@@ -204,7 +207,10 @@ test('a list whose load has failed loads again when the page goes online', async
 
 test('a deletion in flight is not repeated when the page goes online', async () => {
   const page = new Page('silent')
-  void page.connect().request({method: 'DELETE', path: '/topics/news'})
+  page
+    .connect()
+    .request({method: 'DELETE', path: '/topics/news'})
+    .catch(() => {})
   await page.run(0)
   await page.dispatch('online')
   await page.run(1_000)
