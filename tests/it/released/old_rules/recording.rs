@@ -1,5 +1,6 @@
 //! Starts nodes on a copy of a recording.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use jiff::Timestamp;
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::expected::{Epoch, Expected, NEW_TOPIC};
 use crate::released::recorded::{read_json, unpack};
-use crate::support::cluster::{Client, Cluster, Node, ReservedAddress};
+use crate::support::cluster::{Client, Cluster, ClusterView, Node, ReservedAddress};
 use crate::support::repository::root;
 
 /// The secret with which the recorded tokens are signed.
@@ -79,6 +80,12 @@ impl Recording {
             node.wait_until_serving().await;
         }
         self.cluster.wait_for_voters(self.cluster.nodes.len()).await;
+
+        // The nodes announce their new addresses one at a time, and may serve before that. Until then, only the leader
+        // reaches them.
+        let peers: BTreeSet<_> = self.cluster.nodes.iter().map(|node| &node.startup_info().peer).collect();
+        let has_new_addresses = |view: &ClusterView| view.nodes.iter().all(|member| peers.contains(&member.peer_addr));
+        self.cluster.wait_for_views("the new addresses", has_new_addresses).await;
     }
 
     async fn publish_and_compare(&self) {
