@@ -162,14 +162,6 @@ groups:
           summary: 'a limit of node {{ $labels.node }} keeps refusing: `repl check` names the setting and the client'
           runbook: docs/operations.md#a-limit-is-exceeded-repeatedly
 
-      - alert: ReplOpenBehindProxy
-        expr: max by (node) (repl_health_finding{code="open_behind_proxy"})
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: 'node {{ $labels.node }} serves everyone behind a proxy: give it a key for tokens'
-          runbook: docs/operations.md#a-proxy-exposes-an-unauthenticated-node
-
       - alert: ReplSignInFails
         expr: max by (node) (repl_health_finding{code=~"issuer_unreachable|auth_unreachable|auth_response_invalid"})
         for: 30s

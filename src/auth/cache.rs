@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The maximum number of cached tokens. Most take a few hundred bytes.
@@ -13,7 +14,7 @@ const TOKENS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The hash of a token, so that the cache contains no tokens that could be stolen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {

@@ -31,6 +31,8 @@ pub(crate) enum ClaimError {
     NotYet,
     #[error("the token's `aud` doesn't include this broker")]
     Audience,
+    #[error("the token is for an audience, but the node has no --token-audience")]
+    UnexpectedAudience,
     #[error("the token's `iss` is not trusted")]
     Issuer,
     /// The `sub` or the `jti` is not a valid identifier.
@@ -54,7 +56,7 @@ impl ClaimError {
             Self::Expired => "expired",
             Self::TooLong { .. } => "too_long",
             Self::NotYet => "not_yet",
-            Self::Audience => "audience",
+            Self::Audience | Self::UnexpectedAudience => "audience",
             Self::Issuer => "issuer",
             Self::Name { .. } => "name",
             Self::Subject => "subject",
@@ -67,7 +69,7 @@ impl ClaimError {
         match self {
             Self::NoExpiry | Self::Expired | Self::TooLong { .. } => "exp",
             Self::NotYet => "nbf",
-            Self::Audience => "aud",
+            Self::Audience | Self::UnexpectedAudience => "aud",
             Self::Issuer => "iss",
             Self::Name { claim } => claim,
             Self::Subject => "sub",
@@ -87,7 +89,7 @@ pub(super) struct Claims {
     /// Whether the token has a `sub`, or the claim that is configured to name the user.
     is_personal: bool,
     jti: Option<String>,
-    aud: Option<Audience>,
+    pub(super) aud: Option<Audience>,
     repl: RightsClaim,
 }
 
@@ -124,20 +126,19 @@ impl Claims {
         })
     }
 
-    pub(super) fn has_audience(&self) -> bool {
-        self.aud.is_some()
-    }
-
-    /// The token's subject, or `None` if its issuer or audience is not one that `rules` accept.
-    pub(super) fn into_subject(self, rules: &TokenRules) -> Option<String> {
-        self.check_audience_and_issuer(rules).ok()?;
+    pub(super) fn into_subject(self) -> Option<String> {
         self.sub
     }
 
-    fn check_audience_and_issuer(&self, rules: &TokenRules) -> Result<(), ClaimError> {
-        let has_audience = |accepted: &String| self.aud.as_ref().is_some_and(|audience| audience.includes(accepted));
-        if !rules.audiences.is_empty() && !rules.audiences.iter().any(has_audience) {
-            return Err(ClaimError::Audience);
+    /// Checks that the token is meant for this broker.
+    pub(super) fn check_audience_and_issuer(&self, rules: &TokenRules) -> Result<(), ClaimError> {
+        match self.aud.as_ref().filter(|audience| !audience.is_empty()) {
+            Some(_) if rules.audiences.is_empty() => return Err(ClaimError::UnexpectedAudience),
+            Some(audience) if !rules.audiences.iter().any(|accepted| audience.includes(accepted)) => {
+                return Err(ClaimError::Audience);
+            }
+            None if !rules.audiences.is_empty() && !rules.is_audience_optional => return Err(ClaimError::Audience),
+            Some(_) | None => {}
         }
         if !rules.issuers.is_empty() && !self.iss.as_ref().is_some_and(|issuer| rules.issuers.contains(issuer)) {
             return Err(ClaimError::Issuer);
@@ -177,6 +178,8 @@ impl Claims {
             key: None,
             inbox_right_index,
             has_template_rights: false,
+            is_backend: self.repl.service || self.repl.admin || !self.is_personal,
+            guest_publish_count: 0,
         })
     }
 }

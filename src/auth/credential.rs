@@ -1,10 +1,12 @@
 //! What a verified token, ticket or session says about its holder.
 
+use serde::{Deserialize, Serialize};
+
 use super::Rights;
 use crate::domain::{KeyScope, MemberData, Pattern, Timestamp, TokenIdentity, TokenKey, TopicName};
 
 /// The sender of a request, and what they may do.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Credential {
     pub(crate) identity: TokenIdentity,
     /// When the token, ticket or session expires. `None` for anonymous clients.
@@ -20,12 +22,17 @@ pub(crate) struct Credential {
     /// Whether the holder may undo revocations. Doing so also requires the `admin` right.
     pub(crate) may_lift: bool,
     /// The key that verified the token. A ticket inherits the key of the token that created it.
+    #[serde(skip)]
     pub(crate) key: Option<TokenKey>,
     /// The index in `rights.publish` of the pattern that `--inboxes` grants to every user. Unlike a publish
     /// right from the token, this pattern doesn't let the holder list or inspect the topics.
     pub(super) inbox_right_index: Option<usize>,
     /// Whether the rights come from the node's [templates](super::UserTemplates) instead of the token.
     pub(super) has_template_rights: bool,
+    /// Whether this is a verified token with `service`, `admin` or no `sub`. Guests, sessions and tickets never are.
+    pub(super) is_backend: bool,
+    /// How many patterns at the end of `rights.publish` the holder has only because guests have them.
+    pub(super) guest_publish_count: usize,
 }
 
 impl Credential {
@@ -65,6 +72,13 @@ impl Credential {
         self.has_template_rights = true;
     }
 
+    /// Adds the rights of clients without a token, so that signing in takes none away. Call it last.
+    pub(super) fn add_guest_rights(&mut self, guest: &Rights) {
+        self.rights.subscribe.extend_from_slice(&guest.subscribe);
+        self.rights.publish.extend_from_slice(&guest.publish);
+        self.guest_publish_count = guest.publish.len();
+    }
+
     /// An estimate of the memory that the holder's patterns take, which is most of a large credential.
     pub(super) fn patterns_bytes(&self) -> usize {
         // A pointer and a length, two reference counts, and the allocator's padding.
@@ -77,10 +91,11 @@ impl Credential {
 
     /// The topics that the holder may list and inspect.
     pub(crate) fn visible(&self) -> impl Iterator<Item = &Pattern> {
-        self.explicit_publish_rights().chain(&self.rights.subscribe).chain(&self.rights.manage)
+        let (_, guest) = self.own_and_guest_publish_rights();
+        self.explicit_publish_rights().chain(guest).chain(&self.rights.subscribe).chain(&self.rights.manage)
     }
 
-    /// Whether the holder has a right to publish, other than those that `--inboxes` and `--user-publish` grant to users.
+    /// Whether the holder has a right to publish, other than those that the node grants to all users or to guests.
     pub(crate) fn is_publisher(&self) -> bool {
         !self.has_template_rights && self.explicit_publish_rights().next().is_some()
     }
@@ -95,6 +110,18 @@ impl Credential {
     /// wildcard also marks a backend.
     pub(crate) fn acts_for_all_users(&self) -> bool {
         self.is_operator_or_backend() || self.explicit_publish_rights().any(|right| right.literal_prefix().is_empty())
+    }
+
+    /// Whether the holder speaks as a backend in `topic`, and so may end it or name a message's sender.
+    pub(crate) fn is_backend_in(&self, topic: &TopicName) -> bool {
+        self.is_backend && !self.is_guest_in(topic)
+    }
+
+    /// Whether the holder may write to `topic` only because guests may.
+    pub(crate) fn is_guest_in(&self, topic: &TopicName) -> bool {
+        let (own, guest) = self.own_and_guest_publish_rights();
+        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(topic));
+        matches(guest) && !matches(own) && !matches(&self.rights.manage)
     }
 
     /// Whether the holder depends on the right that `--inboxes` grants, because no explicit publish right matches
@@ -115,7 +142,11 @@ impl Credential {
     }
 
     fn explicit_publish_rights(&self) -> impl Iterator<Item = &Pattern> {
-        let all = self.rights.publish.iter().enumerate();
-        all.filter(|(at, _)| Some(*at) != self.inbox_right_index).map(|(_, pattern)| pattern)
+        let (own, _) = self.own_and_guest_publish_rights();
+        own.iter().enumerate().filter(|(at, _)| Some(*at) != self.inbox_right_index).map(|(_, pattern)| pattern)
+    }
+
+    fn own_and_guest_publish_rights(&self) -> (&[Pattern], &[Pattern]) {
+        self.rights.publish.split_at(self.rights.publish.len().saturating_sub(self.guest_publish_count))
     }
 }

@@ -19,13 +19,20 @@ pub(crate) const AUTHORIZATION_DETAILS_TYPE: &str = "https://mercure.rocks/autho
 /// Validation rules for hub tokens, checked in addition to the signature.
 #[derive(Clone, Debug)]
 pub(crate) struct HubPolicy {
-    /// Accepted `iss` values for 1.x tokens. Not checked if empty.
+    /// Accepted `iss` values. Not checked if empty, or if a 0.x token has no `iss`.
     pub(crate) issuers: Vec<String>,
     /// The public URLs of the hub, one of which must be in a 1.x token's `aud`. If empty, `aud` must include the hub
-    /// URL of the request.
+    /// URL of the request. The `aud` of a 0.x token is checked only if it has one, and there are URLs.
     pub(crate) urls: Vec<HubUrl>,
     /// Whether tokens may exceed the maximum lifetime, and 0.x tokens may omit `exp`.
     pub(crate) legacy_tokens: bool,
+}
+
+/// What a token is sent to the hub for. Each role has its own keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HubRole {
+    Publisher,
+    Subscriber,
 }
 
 /// Why a hub token is refused.
@@ -35,6 +42,12 @@ pub(crate) enum HubTokenError {
     Token(#[from] TokenError),
     #[error("{}", ClaimError::Expired)]
     Expired { at: Timestamp },
+    #[error(
+        "the token has expired: a subscriber's token with `sub` or `jti` lasts for --token-life-max after its `iat`"
+    )]
+    TooOld { since: Timestamp },
+    #[error("a subscriber's token with `sub` or `jti` needs `iat` in seconds, or an `exp` within --token-life-max")]
+    Ageless,
     #[error("{0}; a hub with --mercure-legacy-tokens accepts that")]
     Legacy(ClaimError),
     #[error("the token's `aud` doesn't include {0}; if clients reach the hub at another URL, set --mercure-audience")]
@@ -54,11 +67,17 @@ impl HubTokenError {
         !matches!(self, Self::Token(_) | Self::Audience(_))
     }
 
+    /// When the token expired, if that is the error.
+    pub(crate) fn expired_at(&self) -> Option<Timestamp> {
+        if let Self::Expired { at } | Self::TooOld { since: at } = self { Some(*at) } else { None }
+    }
+
     /// The error in one word, for metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Token(error) => error.reason(),
-            Self::Expired { .. } => ClaimError::Expired.reason(),
+            Self::Expired { .. } | Self::TooOld { .. } => ClaimError::Expired.reason(),
+            Self::Ageless => ClaimError::NoExpiry.reason(),
             Self::Legacy(error) => error.reason(),
             Self::Audience(_) => ClaimError::Audience.reason(),
             Self::Type | Self::Detail | Self::Selector(_) => TokenError::Malformed.reason(),
@@ -92,6 +111,29 @@ struct ReadGrant {
 }
 
 impl Grants {
+    /// Makes a token that can be revoked expire before its revocation would, which is kept for `max_lifetime`.
+    pub(super) fn expire_before_revocations(
+        &mut self,
+        max_lifetime: Duration,
+        now: Timestamp,
+    ) -> Result<(), HubTokenError> {
+        let TokenIdentity { subject, token, issued_at, .. } = &self.identity;
+        if subject.is_none() && token.is_none() {
+            return Ok(());
+        }
+
+        let Some(issued_at) = issued_at else {
+            let timely = check_times(self.expires_at.map(NumericDate), None, max_lifetime, now);
+            return timely.map(drop).map_err(|_| HubTokenError::Ageless);
+        };
+        let latest = issued_at.plus(max_lifetime);
+        if latest <= now {
+            return Err(HubTokenError::TooOld { since: latest });
+        }
+        self.expires_at = Some(self.expires_at.map_or(latest, |expires_at| expires_at.min(latest)));
+        Ok(())
+    }
+
     pub(crate) fn may_publish(&self, topic: &Topic<'_>) -> bool {
         self.publish.iter().any(|selector| selector.matches(topic))
     }
@@ -209,20 +251,25 @@ impl HubClaims {
             subscribe: Vec::new(),
         };
 
+        if is_v1 && !is_access_token {
+            return Err(HubTokenError::Type);
+        }
+
+        // Symfony's 0.x tokens have neither `iss` nor `aud`.
+        let checks_issuer = !policy.issuers.is_empty() && (is_v1 || self.iss.is_some());
+        if checks_issuer && !self.iss.is_some_and(|issuer| policy.issuers.contains(&issuer)) {
+            return Err(ClaimError::Issuer.into());
+        }
+        let audience = self.aud.filter(|audience| !audience.is_empty());
+        let checks_audience = is_v1 || (audience.is_some() && !policy.urls.is_empty());
+        let mut urls = policy.urls.iter().chain([hub]);
+        if checks_audience && !audience.is_some_and(|audience| urls.any(|url| audience.includes(url.as_str()))) {
+            return Err(HubTokenError::Audience(hub.as_str().to_owned()));
+        }
+
         if !is_v1 {
             claim.unwrap_or_default().add_to(&mut grants, hub)?;
             return Ok(grants);
-        }
-
-        if !is_access_token {
-            return Err(HubTokenError::Type);
-        }
-        if !policy.issuers.is_empty() && !self.iss.is_some_and(|issuer| policy.issuers.contains(&issuer)) {
-            return Err(ClaimError::Issuer.into());
-        }
-        let mut urls = policy.urls.iter().chain([hub]);
-        if !self.aud.is_some_and(|audience| urls.any(|url| audience.includes(url.as_str()))) {
-            return Err(HubTokenError::Audience(hub.as_str().to_owned()));
         }
 
         let details = self.authorization_details.into_iter().flatten();

@@ -15,6 +15,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::pem;
+use crate::domain::json_error;
 use crate::text::{Placeholders, PublicText};
 
 /// The size limit of a key set. It allows for several issuers, each with a current and a next key.
@@ -35,6 +36,8 @@ const CURVE_BYTES: usize = 32;
 pub enum KeyError {
     #[error("this is not a public key in PEM, a JWK or a JWKS")]
     Format,
+    #[error("this is not valid JSON: {0}")]
+    Json(String),
     /// The text is a private key. Nodes only verify tokens, so they need the public key instead.
     #[error("this is a private key, but nodes need the public one: `openssl pkey -in private.pem -pubout`")]
     Private,
@@ -84,7 +87,8 @@ impl KeySet {
     /// # Errors
     /// There is no usable key.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, KeyError> {
-        if let Ok(json) = serde_json::from_slice::<Value>(text) {
+        if text.trim_ascii_start().starts_with(b"{") {
+            let json: Value = serde_json::from_slice(text).map_err(|error| KeyError::Json(json_error(&error)))?;
             let jwks = Jwks::deserialize(&json).map_or_else(|_| vec![json], |jwks| jwks.keys);
             let has_private_key = jwks.iter().any(|jwk| jwk.get("d").is_some());
             if has_private_key {
@@ -117,9 +121,9 @@ impl KeySet {
     pub(crate) fn secret_or_keys(text: &[u8]) -> Result<Self, KeyError> {
         match secret_bytes(text) {
             Err(KeyError::NotSecret) if is_passphrase(text) => long_enough(text.trim_ascii()).map(Self::hmac),
-            Err(KeyError::NotSecret) => {
-                Self::parse(text).map_err(|error| if error == KeyError::Format { KeyError::NotSecret } else { error })
-            }
+            Err(KeyError::NotSecret) => Self::parse(text).map_err(|error| {
+                if matches!(error, KeyError::Format | KeyError::Json(_)) { KeyError::NotSecret } else { error }
+            }),
             secret => secret.map(Self::hmac),
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! A token is a JWT that the application signs. Nodes only verify it, with a [`TokenVerifier`], whose keys can be
 //! replaced. A verified token gives a [`Credential`]: its identity, its expiry, and its [`Rights`], which are patterns
-//! for topic names. Clients without a token have the anonymous rights.
+//! for topic names. Clients without a token have the anonymous rights, and every token and session has them too.
 //!
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.
 //! - Every token expires, at most [`TokenRules::life_max`] from now, unless the Mercure hub accepts legacy tokens.
+//! - A token that names an audience is accepted only if the node has that audience.
 //! - A token with an invalid claim is refused as a whole. So is one with a [rejected claim](TokenRules::rejected_claims).
 //! - The rules of `--token-reject-claim` only ever refuse: they admit no token and change no permission. A rejected
 //!   token is never cached, or passed to the auth URL.
@@ -38,7 +39,7 @@ mod verifier;
 pub(crate) use self::cache::{Cache, Fingerprint};
 pub(crate) use self::claims::ClaimError;
 pub(crate) use self::credential::Credential;
-pub(crate) use self::hub::{AUTHORIZATION_DETAILS_TYPE, Grants, HubPolicy, HubTokenError};
+pub(crate) use self::hub::{AUTHORIZATION_DETAILS_TYPE, Grants, HubPolicy, HubRole, HubTokenError};
 pub use self::key::KeyError;
 pub(crate) use self::key::KeySet;
 pub(crate) use self::rights::{Action, Refused, Rights};

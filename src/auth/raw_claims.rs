@@ -132,6 +132,14 @@ pub(super) enum Audience {
 }
 
 impl Audience {
+    /// Whether the claim names no audience. Some issuers write `[]` or `""` for that.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::One(one) => one.is_empty(),
+            Self::Several(several) => several.is_empty(),
+        }
+    }
+
     pub(super) fn includes(&self, required: &str) -> bool {
         match self {
             Self::One(one) => one == required,

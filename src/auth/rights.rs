@@ -1,5 +1,7 @@
 //! Rights: what a client may do, as patterns for topic names.
 
+use serde::{Deserialize, Serialize};
+
 use crate::domain::{Pattern, Selection, TopicName, UserId};
 
 /// An action on a topic.
@@ -14,7 +16,7 @@ pub(crate) enum Action {
 }
 
 /// What a client may do.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rights {
     pub(crate) publish: Vec<Pattern>,
     pub(crate) subscribe: Vec<Pattern>,

@@ -44,23 +44,22 @@ pub(super) fn accept(
 
     raw.remove("exp");
     let mut claims = Claims::read(&raw, "sub")?;
+    claims.aud = None;
     claims.exp = Some(NumericDate(expires_at));
     claims.iat.get_or_insert(NumericDate(requested_at));
 
     let rules = TokenRules { life_max: rules.life_max, inboxes: rules.inboxes, ..TokenRules::default() };
     let mut credential = claims.accept(&rules, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
     credential.is_personal = true;
-
-    // A session also gets the anonymous rights. Browsers always send their cookies, so a signed-in user would otherwise
-    // lose access to public topics.
-    credential.rights.subscribe.extend_from_slice(&anonymous.subscribe);
-    credential.rights.publish.extend_from_slice(&anonymous.publish);
+    credential.is_backend = false;
+    credential.add_guest_rights(anonymous);
     Ok(Some(credential))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::{Pattern, TopicName};
 
     const NOW_SECONDS: u64 = 1_800_000_000;
 
@@ -88,6 +87,7 @@ mod tests {
                 r#"{"sub":"a","exp":1800000060,"repl":{"subscribe":{"0":"x","2":"z"},"publish":null}}"#,
                 r#"a 60 ["x", "z"]"#,
             ),
+            (r#"{"sub":"a","exp":1800000060,"aud":"app","client_id":"web"}"#, "a 60 []"),
             (r#"{"sub":"a","exp":1801209600}"#, "a 300 []"),
             (r#"{"sub":"a","exp":1800000060000}"#, "a 300 []"),
             ("null", "nobody"),
@@ -99,10 +99,15 @@ mod tests {
 
     #[test]
     fn a_guest_session_does_not_count_as_a_backend() {
-        let json = br#"{"sub":null,"exp":1800000060}"#;
         let now = Timestamp::from_millis(NOW_SECONDS * 1_000);
-        let guest = accept(json, &TokenRules::default(), &Rights::default(), now, now).unwrap().unwrap();
-        assert!(!guest.is_operator_or_backend());
+        let anonymous = Rights { publish: vec![Pattern::all()], ..Rights::default() };
+        let session =
+            |json: &str| accept(json.as_bytes(), &TokenRules::default(), &anonymous, now, now).unwrap().unwrap();
+        let guest = session(r#"{"sub":null,"exp":1800000060}"#);
+        assert!(!guest.acts_for_all_users() && !guest.is_publisher());
+
+        let admin = session(r#"{"sub":"a","exp":1800000060,"repl":{"admin":true,"publish":["room"]}}"#);
+        assert!(!admin.is_backend_in(&TopicName::parse("room").unwrap()));
     }
 
     #[test]

@@ -11,8 +11,10 @@ use crate::domain::ClaimRule;
 /// What a node checks in addition to a token's signature.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenRules {
-    /// `aud` must include one of these. If there are none, it is not checked.
+    /// A token that has an audience must name one of these (RFC 7519, section 4.1.3).
     pub(crate) audiences: Vec<String>,
+    /// Whether a token without an audience is accepted although there are `audiences`.
+    pub(crate) is_audience_optional: bool,
     /// `iss` must be one of these. If there are none, it is not checked.
     pub(crate) issuers: Vec<String>,
     /// A token that matches one of these is rejected.
@@ -36,6 +38,7 @@ impl Default for TokenRules {
     fn default() -> Self {
         Self {
             audiences: Vec::new(),
+            is_audience_optional: false,
             issuers: Vec::new(),
             rejected_claims: Vec::new(),
             life_max: Duration::from_secs(86_400),

@@ -41,8 +41,6 @@ pub(crate) enum OmissionReason {
     OwnRights,
     #[error("the token names no user")]
     NoUser,
-    #[error("the token names an audience, but --token-audience is not set")]
-    UncheckedAudience,
     #[error("more than one of its claims is a list")]
     SeveralLists,
     #[error("`{0}` is an empty list")]

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use uuid::Uuid;
 
 use super::cache::{Cache, Fingerprint};
 use super::claims::Claims;
-use super::hub::{Grants, HubClaims, HubPolicy, HubTokenError};
+use super::hub::{Grants, HubClaims, HubPolicy, HubRole, HubTokenError};
 use super::jwks_refresh::{JwksRefresh, UnknownKeyIds};
 use super::key::Key;
 use super::raw_claims::RawClaims;
@@ -117,7 +116,6 @@ pub(crate) struct TokenVerifier {
     /// Set if keys are fetched from a JWKS URL at run time.
     jwks_refresh: OnceLock<JwksRefresh>,
     key_removed: Notify,
-    unchecked_audiences: AtomicU64,
 }
 
 /// Keys, and a cache of the tokens that they have verified.
@@ -139,7 +137,6 @@ impl TokenVerifier {
             cached_keys: RwLock::new(Arc::new(CachedKeys::default().replaced_by(keys))),
             jwks_refresh: OnceLock::new(),
             key_removed: Notify::new(),
-            unchecked_audiences: AtomicU64::new(0),
         }
     }
 
@@ -223,12 +220,6 @@ impl TokenVerifier {
         self.rules.life_max
     }
 
-    /// How many tokens were accepted that name an audience, although the rules require none. They may be meant for another
-    /// application of the same issuer.
-    pub(crate) fn unchecked_audiences(&self) -> u64 {
-        self.unchecked_audiences.load(Ordering::Relaxed)
-    }
-
     /// Verifies a token.
     pub(crate) fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Credential>, TokenError> {
         let cached_keys = self.keys_for(token)?;
@@ -259,7 +250,6 @@ impl TokenVerifier {
         let (raw, key) = self.verify_signature::<RawClaims>(cached_keys, &header(token)?, token, now)?;
         let claims =
             Claims::read(&raw, &self.rules.subject_claim).map_err(|bad| TokenError::UnreadableClaims(bad.to_string()));
-        let has_unchecked_audience = self.rules.audiences.is_empty() && claims.as_ref().is_ok_and(Claims::has_audience);
         let accepted =
             claims.and_then(|claims| claims.accept(&self.rules, now).map_err(|error| self.refusal(error, &raw)));
 
@@ -274,8 +264,6 @@ impl TokenVerifier {
         let omissions = match credential.identity.subject.as_deref() {
             _ if raw.contains("repl") => self.rules.user_templates.omit_all(&OmissionReason::OwnRights),
             None => self.rules.user_templates.omit_all(&OmissionReason::NoUser),
-            // The issuer may have signed the token for another application.
-            Some(_) if has_unchecked_audience => self.rules.user_templates.omit_all(&OmissionReason::UncheckedAudience),
             Some(user) => {
                 let Expansion { subscribe, publish, omissions } = self.rules.user_templates.expand(user, &raw)?;
                 credential.add_template_rights(subscribe, publish);
@@ -283,9 +271,7 @@ impl TokenVerifier {
             }
         };
 
-        if has_unchecked_audience {
-            self.unchecked_audiences.fetch_add(1, Ordering::Relaxed);
-        }
+        credential.add_guest_rights(&self.anonymous.rights);
         Ok((credential.signed_with(key), omissions))
     }
 
@@ -311,10 +297,21 @@ impl TokenVerifier {
             return cached.identity.subject.clone();
         }
 
-        let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;
+        let claims = self.signed_claims(&cached_keys.keys, token)?;
+        claims.check_audience_and_issuer(&self.rules).ok()?;
+        claims.into_subject()
+    }
+
+    /// Like [`Self::signed_subject`], for a token that the caller knows to be meant for the Mercure hub.
+    pub(crate) fn signed_hub_subject(&self, token: &str) -> Option<String> {
+        self.signed_claims(&self.keys_for(token).ok()?.keys, token)?.into_subject()
+    }
+
+    fn signed_claims(&self, keys: &KeySet, token: &str) -> Option<Claims> {
+        let (mut raw, _) = claims::<RawClaims>(keys, &header(token).ok()?, token).ok()?;
         // Ignore the rights, since a malformed `repl` claim may be the reason why the token was refused.
         raw.remove("repl");
-        Claims::read(&raw, &self.rules.subject_claim).ok()?.into_subject(&self.rules)
+        Claims::read(&raw, &self.rules.subject_claim).ok()
     }
 
     /// Accepts the claims in the application's forward-auth response. Returns `None` if nobody is signed in.
@@ -331,12 +328,13 @@ impl TokenVerifier {
     pub(crate) fn verify_for_hub(
         &self,
         token: &str,
+        role: HubRole,
         policy: &HubPolicy,
         hub: &HubUrl,
         now: Timestamp,
     ) -> Result<Arc<Grants>, HubTokenError> {
         let cached_keys = self.keys_for(token)?;
-        let fingerprint = Fingerprint::of(&format!("{}\n{token}", hub.as_str()));
+        let fingerprint = Fingerprint::of(&format!("{role:?} {}\n{token}", hub.as_str()));
         if let Some(cached) = cached_keys.verified_for_hub.get(fingerprint)
             && cached.expires_at.is_none_or(|expires_at| now < expires_at)
         {
@@ -350,6 +348,9 @@ impl TokenVerifier {
             if matches!(error, TokenError::UnreadableClaims(_)) { TokenError::Malformed } else { error }
         })?;
         let mut grants = claims.accept(&header, policy, self.rules.life_max, hub, now)?;
+        if role == HubRole::Subscriber {
+            grants.expire_before_revocations(self.rules.life_max, now)?;
+        }
         grants.key = key;
 
         let grants = Arc::new(grants);

@@ -137,7 +137,9 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
 
-    let first_of = |variable| config::alternatives(&node_setting(environment, variable)?).into_iter().next();
+    let first_of = |variable| {
+        config::alternatives(&node_setting(environment, variable)?).into_iter().find(|value| value != config::NONE)
+    };
     let token_id = text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string()));
     let token = UnsignedToken {
         key_id: text("key-id"),

@@ -75,12 +75,20 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         _ => {}
     }
 
-    // A provider may sign the tokens of all its customers with the same keys.
-    if let Some(given) = config.user_templates_field()
-        && config.token_jwks_url.is_some()
-        && config.token_issuer.0.is_empty()
+    let key_urls = [
+        ("token_jwks_url", &config.token_jwks_url, "token_issuer", &config.token_issuer.0),
+        ("mercure_publisher_jwks_url", &config.mercure_publisher_jwks_url, "mercure_issuer", &config.mercure_issuer),
+        ("mercure_subscriber_jwks_url", &config.mercure_subscriber_jwks_url, "mercure_issuer", &config.mercure_issuer),
+    ];
+    for (url_field, url, issuer_field, issuers) in key_urls {
+        if url.is_some() && issuers.is_empty() {
+            return Err(ConfigError::NoIssuer { name: name(url_field), issuer: Setting::of(issuer_field).flag() });
+        }
+    }
+    if let Some(given) = config.identity_provider_field()
+        && config.token_reject_claim.is_empty()
     {
-        return requires(given, "token_issuer");
+        return Err(ConfigError::NoClaimRules { name: name(given) });
     }
     if !config.auth_site.is_empty() && config.auth_url.is_none() {
         return requires("auth_site", "auth_url");
@@ -189,25 +197,12 @@ impl Config {
 
     /// Combinations that work, but are probably a mistake.
     fn combination_warnings(&self) -> Vec<&'static str> {
-        // Public keys may belong to an issuer that also signs tokens for other applications, so the audience should be
-        // checked. A secret is rarely shared with other applications.
-        let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
-        let accepts_any_audience = has_issuer && self.token_audience.0.is_empty();
         let advertises_wildcard = self
             .advertise_peer
             .as_ref()
             .is_some_and(|peer| peer.host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
 
         let warnings = [
-            (
-                self.is_open_behind_proxy(),
-                "with --trusted-proxy but without authentication, everyone who reaches the proxy may read, publish and delete: \
-                 give the node a key for tokens, or use --insecure if that is meant",
-            ),
-            (
-                accepts_any_audience,
-                "without --token-audience, tokens that the same issuer signs for other applications are accepted, too",
-            ),
             (
                 self.auth_url.as_ref().is_some_and(|url| !url.is_confidential()),
                 "--auth-url is plain HTTP to another machine: that network can read sessions, and sign anyone in",
@@ -238,10 +233,11 @@ fn likely_mistake(rule: &ClaimRule) -> Option<&'static str> {
     let claim = rule.claim();
     let is_namespaced = NAMESPACES.iter().any(|namespace| claim.starts_with(namespace));
     // Auth0's user ids contain a vertical bar.
-    let is_like_pattern = |value: &str| value.contains([' ', '*']) || (value.contains('|') && claim != "sub");
+    let is_like_pattern =
+        |value: &str| value.trim_end_matches('*').contains([' ', '*']) || (value.contains('|') && claim != "sub");
     match rule.value() {
         Some(value) if is_like_pattern(value) => {
-            Some("rejects only exactly this value: there are no wildcards, and commas separate rules")
+            Some("is taken literally: the only wildcard is a `*` at the end, and commas separate rules")
         }
         None if claim.contains(':') && !is_namespaced => {
             Some("rejects only a claim with this whole name: to reject a value, write name=value")

@@ -44,6 +44,17 @@ pub enum ConfigError {
     #[error("{name} also needs {missing}")]
     Alone { name: String, missing: String },
     #[error(
+        "{name} also needs {issuer}, since a provider may sign for all of its customers with the same keys: set it to \
+         the `iss` claim of your tokens"
+    )]
+    NoIssuer { name: String, issuer: String },
+    #[error(
+        "{name} also needs --token-reject-claim, since providers also issue tokens to machines, to anonymous visitors \
+         and before a sign-in is complete: docs/identity-providers.md, or /docs/identity-providers of a node, has the \
+         rules for your provider. If every valid token belongs to a signed-in user or your backend, set it to `none`"
+    )]
+    NoClaimRules { name: String },
+    #[error(
         "{name}: {address} is reachable from other machines, but clients are not authenticated: require tokens \
          (--token-key-file), listen on loopback, or use --insecure to let everyone who reaches that address publish and read"
     )]

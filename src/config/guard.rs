@@ -75,17 +75,6 @@ impl Config {
         Ok(())
     }
 
-    /// Whether every client has full access, although the operator hasn't asked for that with `--insecure`.
-    pub(crate) fn is_open_by_default(&self) -> bool {
-        !self.requires_auth() && !self.insecure
-    }
-
-    /// Whether the node is [open by default](Self::is_open_by_default) and has a trusted proxy. A `--temporary` node is
-    /// exempt, since its `--trusted-proxy` probably comes from a configuration file written for production.
-    pub(crate) fn is_open_behind_proxy(&self) -> bool {
-        self.is_open_by_default() && !self.trusted_proxy.is_empty() && !self.temporary
-    }
-
     /// # Errors
     /// A new node would write to a path that contains an unexpanded variable or `~`. A node that already has data only
     /// gets a warning.

@@ -11,6 +11,7 @@
 //! Other modules don't read [`Config`]: `server` passes each the few values that it needs. This module does not access the
 //! network, and writes nothing.
 
+mod access;
 mod address;
 mod alternatives;
 mod check;
@@ -33,6 +34,7 @@ mod value;
 use std::ffi::OsString;
 use std::path::Path;
 
+pub(crate) use access::NONE;
 pub(crate) use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
     WebhookUrl,

@@ -23,6 +23,9 @@ const WATERMARK_DIVISOR: u64 = 8;
 /// Each published byte is initially on disk twice: in the log, and in the store.
 const COPIES: u64 = 2;
 
+/// The last tenth of `--max-total-bytes` and of `--max-topics` is reserved for backends.
+const RESERVE_DIVISOR: u64 = 10;
+
 /// Space is reported as low when the stored messages can't grow by a quarter.
 const GROWTH_DIVISOR: u64 = 4;
 
@@ -77,6 +80,12 @@ impl Disk {
         self.spare < self.watermark() + kept / GROWTH_DIVISOR
     }
 
+    /// The bytes that only backends may publish before the disk reaches its watermark. They take half as much space as the
+    /// watermark, so the operator has been warned by then.
+    pub(crate) fn backend_reserve(self) -> u64 {
+        self.watermark() / 2 / COPIES
+    }
+
     pub(crate) fn watermark(self) -> u64 {
         WATERMARK_BYTES_MAX.min(self.size / WATERMARK_DIVISOR)
     }
@@ -112,6 +121,11 @@ pub(crate) enum NoRoom {
     VotersDown(Vec<NodeId>),
     /// The total size of all topics has reached `--max-total-bytes`, whose value this holds.
     Total(u64),
+}
+
+/// The part of a cluster-wide limit that users and guests may fill.
+pub(crate) fn unreserved(max: u64) -> u64 {
+    max - max / RESERVE_DIVISOR
 }
 
 /// Whether to warn the operator that the `kept` bytes of messages are close to `--max-total-bytes`.

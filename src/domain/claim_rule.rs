@@ -7,7 +7,8 @@ use thiserror::Error;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 
-/// A claim's name, such as `client_id`, or a name with a value, such as `sts=pending`.
+/// A claim's name, such as `client_id`, or a name with a value, such as `sts=pending`. A value that ends
+/// with `*` is a prefix.
 ///
 /// A rule that matches nothing would let every token pass unnoticed. So text that looks like another syntax, such as
 /// `sts!=active` or `sts="pending"`, is an error instead of a literal name or value.
@@ -58,7 +59,9 @@ impl ClaimRule {
     pub(crate) fn matches(&self, actual: &Value) -> bool {
         let Some(expected) = &self.value else { return !actual.is_null() };
         match actual {
-            Value::String(text) => text == expected,
+            Value::String(text) => {
+                expected.strip_suffix('*').map_or(text == expected, |prefix| text.starts_with(prefix))
+            }
             Value::Bool(flag) => expected.eq_ignore_ascii_case(&flag.to_string()),
             Value::Number(number) => expected.parse().is_ok_and(|expected| is_same_number(number, &expected)),
             Value::Array(items) => items.iter().any(|item| self.matches(item)),
@@ -123,6 +126,8 @@ mod tests {
         for (rule, matching, others) in [
             ("a", json!(["", 0, false, [], {}, [null]]), json!([null])),
             ("a = b c", json!(["b c", ["d", "b c"], [["b c"]]]), json!(["B c", "b", "b cd", [], { "b c": 1 }, null])),
+            ("a=b@*", json!(["b@", "b@c", "b@*", ["c", "b@d"]]), json!(["b", "cb@", 1, null])),
+            ("a=*b", json!(["*b"]), json!(["ab"])),
             ("a=b==", json!(["b=="]), json!(["b"])),
             ("a=true", json!([true, "true", [true]]), json!([false, 1])),
             ("a=False", json!([false, "False"]), json!([true, 0, null])),

@@ -67,7 +67,6 @@ pub(crate) enum FindingCode {
     ClockSkew,
     RemovedNode,
     JoinAddressReused,
-    OpenBehindProxy,
     TaskRestarted,
     #[serde(other)]
     Other,
@@ -122,7 +121,6 @@ impl FindingCode {
             Self::PoliciesNotSet => "configured-policies-are-not-applied",
             Self::ClockSkew => "clock-skew",
             Self::RemovedNode => "a-removed-node-was-restarted",
-            Self::OpenBehindProxy => "a-proxy-exposes-an-unauthenticated-node",
             Self::TaskRestarted => "a-background-task-was-restarted",
             Self::Other => "where-to-look-first",
         }
@@ -374,13 +372,6 @@ impl Finding {
         Some(Self::new(FindingCode::RevocationLimit, None, text, advice))
     }
 
-    pub(crate) fn open_behind_proxy(node: NodeId) -> Self {
-        let text =
-            format!("Node {node} is behind a proxy, and lets everyone read, publish and delete without a token.");
-        let advice = "Give it a key for tokens, or `--insecure` if that is meant.";
-        Self::new(FindingCode::OpenBehindProxy, Some(node), text, advice)
-    }
-
     pub(crate) fn issuer_unreachable(node: NodeId, cause: String) -> Self {
         let text = format!("Node {node} can't fetch the keys of the token issuer, so tokens with new keys don't work.");
         let advice = "Check the issuer, and `--token-jwks-url`.";
@@ -552,7 +543,6 @@ impl Finding {
             | FindingCode::PoliciesNotSet
             | FindingCode::RemovedNode
             | FindingCode::JoinAddressReused
-            | FindingCode::OpenBehindProxy
             | FindingCode::TaskRestarted
             | FindingCode::Other => {
                 return None;

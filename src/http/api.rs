@@ -30,7 +30,7 @@ use super::retry_later::RetryLater;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
-use super::{App, ErrorCode, Problem, TRACEPARENT, console, echo, hub, limits, manual, origin, session};
+use super::{App, ErrorCode, Problem, TRACEPARENT, console, echo, hub, local, manual, origin, session};
 use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
@@ -84,13 +84,6 @@ impl Api {
         let method = timer.method();
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
 
-        // Operators are warned if a proxy exposes an API that requires no tokens. Requests to the Mercure hub don't
-        // count: the hub has its own keys, and the proxy may forward only its paths.
-        let is_for_hub = route.starts_with("/.well-known/");
-        if self.app.options.auth.is_none() && !is_for_hub && limits::is_forwarded(request.headers()) {
-            self.app.metrics.record_forwarded_without_auth();
-        }
-
         // The router consumes the request, so keep what is needed to finish the response.
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let uri = request.uri().clone();
@@ -113,7 +106,7 @@ impl Api {
             self.app.node.wait_until_new_tokens_are_valid(user.as_str().to_owned()).await;
         }
 
-        if is_for_hub {
+        if route.starts_with("/.well-known/") {
             hub::adapt_cors(method, is_preflight, &mut response);
         }
         origin::allow_credentials(page, &mut response);
@@ -167,7 +160,7 @@ fn panic_response(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallib
     Ok(Problem::failed().into_response())
 }
 
-/// Wraps the router. It validates `Host`, and makes stream requests pass overload control before any CPU time is spent
+/// Wraps the router. It checks where a request comes from and its `Host`, and makes stream requests pass overload control before any CPU time is spent
 /// on verifying their tokens.
 #[derive(Clone, Debug)]
 struct AdmissionRouter {
@@ -185,7 +178,8 @@ impl Service<Request> for AdmissionRouter {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        if let Err(problem) = origin::check_host(&self.app.options, &request) {
+        let options = &self.app.options;
+        if let Err(problem) = local::check(options, &request).and_then(|()| origin::check_host(options, &request)) {
             return Either::Right(ready(Ok(problem.into_response())).boxed());
         }
 

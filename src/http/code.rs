@@ -103,6 +103,9 @@ catalogue! {
     /// The request was authenticated with a cookie, but came from a page whose origin isn't allowed.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
     OriginNotAllowed: FORBIDDEN, "origin-not-allowed", "Pages of this origin may not use the cookie";
+    /// The node has no authentication, so it serves only its own machine, and a proxy has forwarded the request from elsewhere.
+    /// Give the node a key for tokens. Or start it with `--insecure`, which lets everyone who reaches the proxy read, publish and delete.
+    LocalOnly: FORBIDDEN, "local-only", "The node serves only its own machine";
     /// The API has no such path.
     /// Compare the path with `/openapi.json`. Names in a path are percent-encoded.
     RouteNotFound: NOT_FOUND, "route-not-found", "No such route";
@@ -178,7 +181,7 @@ catalogue! {
     /// The client creates topics or stream tickets (short-lived URL credentials) faster than `--max-creation-rate` allows.
     /// Slow down, and try again after `Retry-After`.
     CreationRate: TOO_MANY_REQUESTS, "creation-rate", "Creating too fast";
-    /// The cluster has reached its limit of topics.
+    /// The cluster has reached its limit of topics. For users and guests, that is nine tenths of `--max-topics`.
     /// Delete topics that are no longer needed, or raise `--max-topics`.
     TopicsFull: TOO_MANY_REQUESTS, "topics-full", "There are too many topics";
     /// The cluster has reached its limit of policies.
@@ -214,7 +217,7 @@ catalogue! {
     /// The write may or may not have been stored: a node failed while the write was in progress, or `--publish-timeout` has passed.
     /// Retry with the same `Idempotency-Key`. If the request had no key, first check whether the write was applied.
     OutcomeUnknown: GATEWAY_TIMEOUT, "outcome-unknown", "The outcome of the write is unknown";
-    /// The disks of most voters are nearly full (the response lists these voters in `nodes`), or the total size of all topics has reached `--max-total-bytes` (the response gives the limit in `maxBytes`).
+    /// The disks of most voters are nearly full (the response lists these voters in `nodes`), or the total size of all topics has reached `--max-total-bytes` (the response gives the limit in `maxBytes`). Users and guests get this error somewhat earlier, without those fields.
     /// Nothing was written. Delete topics, lower their retention, or add storage capacity. Publishes then work again.
     StorageFull: INSUFFICIENT_STORAGE, "storage-full", "There is no room for more messages";
     /// The subject or token was never revoked, or its revocation has expired or was lifted.

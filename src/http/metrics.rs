@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
@@ -50,7 +49,6 @@ pub(crate) struct Metrics {
     tokens_refused: Family<ReasonLabels, Counter>,
     limit_refusals: Family<LimitLabels, Counter>,
     recent_refusals: Arc<Refusals>,
-    was_forwarded_without_auth: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -124,7 +122,6 @@ impl Metrics {
             tokens_refused: Family::default(),
             limit_refusals: Family::default(),
             recent_refusals: Arc::default(),
-            was_forwarded_without_auth: Arc::default(),
         };
 
         let help = "Messages published through this node, by outcome";
@@ -230,16 +227,6 @@ impl Metrics {
     /// The limits that have refused clients lately.
     pub(crate) fn recent_refusals(&self) -> BTreeMap<Limit, RecentRefusals> {
         self.recent_refusals.recent()
-    }
-
-    pub(super) fn record_forwarded_without_auth(&self) {
-        self.was_forwarded_without_auth.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether a request has arrived through a proxy while authentication was off, which suggests that the API is
-    /// exposed.
-    pub(crate) fn was_forwarded_without_auth(&self) -> bool {
-        self.was_forwarded_without_auth.load(Ordering::Relaxed)
     }
 
     pub(super) fn streams(&self) -> u64 {

@@ -30,6 +30,7 @@ mod echo;
 mod gzip;
 mod hub;
 mod limits;
+mod local;
 mod manual;
 mod metrics;
 mod monitoring;
@@ -44,6 +45,7 @@ mod refused_origins;
 mod replayable_body;
 mod request_kind;
 mod requester;
+mod reserve;
 mod retry_later;
 mod routes;
 mod serve;
@@ -67,11 +69,13 @@ pub(crate) use self::api::Api;
 pub(crate) use self::code::ErrorCode;
 pub(crate) use self::hub::Hub;
 pub(crate) use self::limits::{Limit, Proxies, RateLimiter, StreamLimit};
+pub(crate) use self::local::Reach;
 pub(crate) use self::metrics::Metrics;
 pub(crate) use self::monitoring::serve_monitoring;
 pub(crate) use self::origin::Origin;
 pub use self::origin::OriginError;
 pub(crate) use self::problem::Problem;
+use self::reserve::PendingGrowth;
 pub(crate) use self::routes::admin::{serve_admin, serve_admin_while_joining};
 pub(crate) use self::serve::{ClientPort, serve};
 pub(crate) use self::server::Limits;
@@ -110,6 +114,7 @@ pub(crate) struct App {
 pub(crate) struct Options {
     /// The listener is bound to loopback: only requests whose `Host` names loopback are served.
     pub(crate) loopback_only: bool,
+    pub(crate) reach: Reach,
     /// Origins whose pages may use the API, besides those of this machine.
     pub(crate) cors_origins: Vec<Origin>,
     /// Verifies tokens and determines their rights. Without a verifier, everyone may do everything.
@@ -123,6 +128,7 @@ pub(crate) struct Options {
     pub(crate) publish_rates: RateLimiter,
     /// Rate limit for creating topics and stream tickets.
     pub(crate) creation_rates: RateLimiter,
+    pub(crate) pending_user_growth: Arc<PendingGrowth>,
     /// Limit on open streams per client.
     pub(crate) stream_limit: StreamLimit,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
@@ -135,6 +141,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             loopback_only: true,
+            reach: Reach::Everyone,
             cors_origins: Vec::new(),
             auth: None,
             forward_auth: None,
@@ -142,6 +149,7 @@ impl Default for Options {
             message_bytes_max: 64 * 1024,
             publish_rates: RateLimiter::default(),
             creation_rates: RateLimiter::default(),
+            pending_user_growth: Arc::default(),
             stream_limit: StreamLimit::default(),
             replay_bytes_max: 256 * 1024 * 1024,
             // This is longer than an election, so that a write during an election usually succeeds.

@@ -215,9 +215,7 @@ fn is_same_origin(origin: &HeaderValue, uri: &Uri, headers: &HeaderMap) -> bool 
 
 /// Refuses a request for a host that this node doesn't serve.
 pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Problem> {
-    let is_served = |host: &str| {
-        is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_origin_with_host(host))
-    };
+    let is_served = |host: &str| is_loopback_host(host) || is_advertised_host(options, host);
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
         return Err(Problem::new(
             ErrorCode::HostNotAllowed,
@@ -228,8 +226,13 @@ pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Pro
     Ok(())
 }
 
+/// Whether `host` is that of the URL at which clients reach this node.
+pub(super) fn is_advertised_host(options: &Options, host: &str) -> bool {
+    options.cors_origins.iter().any(|origin| origin.is_own_origin_with_host(host))
+}
+
 /// `host` without `:port`.
-fn without_port(host: &str) -> &str {
+pub(super) fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -257,7 +260,7 @@ fn is_local(origin: &HeaderValue) -> bool {
 }
 
 /// Whether `host` or `host:port` is loopback without asking a resolver.
-fn is_loopback_host(host: &str) -> bool {
+pub(super) fn is_loopback_host(host: &str) -> bool {
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((address, rest)) = host.strip_prefix('[').and_then(|host| host.split_once(']')) {
         let is_address = address.parse().is_ok_and(|address: Ipv6Addr| address.to_canonical().is_loopback());

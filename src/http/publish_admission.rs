@@ -1,7 +1,7 @@
 //! The limits that a publish has to pass, whichever route it arrives on.
 //!
-//! They apply in this order: the user's rate of messages, their rate of new topics, the cluster's free space, and the
-//! user's daily quotas. A route validates its messages between these steps, and finally reports the outcome of its
+//! They apply in this order: the user's rate of messages, their rate of new topics, the cluster's free space, the
+//! backends' [reserve](super::reserve), and the user's daily quotas. A route validates its messages between these steps, and finally reports the outcome of its
 //! write.
 
 use std::collections::BTreeSet;

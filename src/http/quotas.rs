@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey};
 use super::requester::Requester;
+use super::reserve::Reservation;
 use super::{App, ErrorCode, Problem};
 use crate::domain::{Timestamp, TopicName};
 use crate::node::{CreationLock, Stored, WriteGrowth};
@@ -21,6 +22,7 @@ pub(super) struct QuotaCharge<'a> {
     /// The user who was charged, or `None` if the requester has no quotas.
     user: Option<RateLimitKey>,
     estimated_growth: WriteGrowth,
+    _reservation: Option<Reservation<'a>>,
 }
 
 impl App {
@@ -39,15 +41,20 @@ impl App {
         timeout(self.options.write_timeout / 2, self.node.lock_topic_creation(topics)).await.ok()
     }
 
-    /// Charges the bytes and topics that a write adds to the requester's daily quotas. Call it just before the write.
+    /// Charges the bytes and topics that a user's write adds to their daily quotas, if it leaves the backends' reserve
+    /// alone. Call it just before the write.
     pub(super) fn charge_daily_quotas(
         &self,
         requester: &Requester,
         messages_by_topic: &[TopicMessages<'_>],
     ) -> Result<QuotaCharge<'_>, Problem> {
         let estimated_growth = self.node.growth().estimate_growth(messages_by_topic);
-        let user = if has_quotas(&requester.caller) { requester.limit_key() } else { None };
+        if !is_user(&requester.caller, messages_by_topic) {
+            return Ok(QuotaCharge { app: self, user: None, estimated_growth, _reservation: None });
+        }
 
+        let reservation = self.admit_outside_reserve(requester, messages_by_topic, &estimated_growth)?;
+        let user = requester.limit_key();
         if let Some(user) = &user {
             let reject = |limit, wait| {
                 self.metrics.record_limit_refusal(limit, requester);
@@ -60,7 +67,7 @@ impl App {
                 reject(Limit::DailyTopics, wait)
             })?;
         }
-        Ok(QuotaCharge { app: self, user, estimated_growth })
+        Ok(QuotaCharge { app: self, user, estimated_growth, _reservation: Some(reservation) })
     }
 }
 
@@ -86,7 +93,7 @@ impl QuotaCharge<'_> {
     }
 
     fn record_or_refund(self, problem: Option<&Problem>) {
-        let Self { app, user, estimated_growth } = self;
+        let Self { app, user, estimated_growth, .. } = self;
         if problem.is_none_or(|problem| problem.error_code() == ErrorCode::OutcomeUnknown) {
             app.node.growth().record(user.map(|user| user.to_string()).as_deref(), &estimated_growth);
         } else if let Some(user) = user {
@@ -111,12 +118,14 @@ impl Problem {
     }
 }
 
-/// Whether daily quotas apply to the caller. They don't on a node without authentication, which can't tell users from
+/// Whether a write is that of a user or a guest. None is on a node without authentication, which can't tell users from
 /// backends.
-fn has_quotas(caller: &Caller) -> bool {
+fn is_user(caller: &Caller, messages_by_topic: &[TopicMessages<'_>]) -> bool {
     match caller {
         Caller::Unrestricted => false,
         Caller::Anonymous(_) | Caller::UnusableCookies(..) => true,
-        Caller::Authenticated(credential) => !credential.acts_for_all_users(),
+        Caller::Authenticated(credential) => {
+            !credential.acts_for_all_users() || messages_by_topic.iter().any(|(topic, _)| credential.is_guest_in(topic))
+        }
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct Requester {
     /// The handle to the connection's admission permits. It is `None` if the request didn't come from the listener, or
     /// doesn't need them.
     pub(super) connection: Option<ConnectionAdmission>,
+    /// Whether the response passes on cookies from the application's session check.
+    pub(super) sets_cookies: bool,
     deferred_session_check: Option<DeferredSessionCheck>,
     needs_early_heartbeats: bool,
 }
@@ -58,6 +60,7 @@ impl Requester {
             is_service,
             remote,
             connection: parts.extensions.get().cloned(),
+            sets_cookies: session::sets_cookies(parts),
             deferred_session_check,
             needs_early_heartbeats: kind.is_stream() && webkit::may_be_webkit_fetch(&parts.headers),
         }

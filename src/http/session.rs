@@ -33,7 +33,9 @@ use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::Credential;
-use crate::forward_auth::{Arrival, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable};
+use crate::forward_auth::{
+    Arrival, AuthResult, ContinuedPoll, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable,
+};
 use crate::node::stream::{DeferredSessionCheck, PollToken};
 
 /// How long a stream whose call was late or has failed waits before it joins the queue of deferred checks.
@@ -106,7 +108,7 @@ impl SessionContext {
     /// Repeats the forward-auth check if the request was denied on the basis of cached permissions. Returns the request
     /// to route again, or `None` if the denial stands.
     async fn refresh(
-        &self,
+        self: &Arc<Self>,
         app: &App,
         forward_auth: &Arc<ForwardAuth>,
         mut parts: Parts,
@@ -114,7 +116,7 @@ impl SessionContext {
         let Some((session, cached_identity)) = self.cached_identity.get() else { return Ok(None) };
         let _permit = if RequestKind::of(&parts).is_stream() { admit_pending_stream(app, &parts)? } else { None };
         let Identity { user, cookies, .. } = forward_auth.refresh(session).await;
-        self.cookies.lock().extend(cookies);
+        self.pass_on_cookies(app, &parts, session, &user, cookies);
 
         let Ok(user) = user else { return Ok(None) };
         if user.as_ref().is_some_and(|user| user.has_same_permissions(cached_identity)) {
@@ -122,7 +124,35 @@ impl SessionContext {
         }
         RefusalAttribution::set(&parts, None, None);
         parts.extensions.insert(RefreshedUser(user));
+        parts.extensions.insert(Arc::clone(self));
         Ok(Some(Request::from_parts(parts, self.body.replay())))
+    }
+
+    /// Adds the application's cookies to the response. A poll then ends at once, and hands its `user` over to the next.
+    fn pass_on_cookies(
+        &self,
+        app: &App,
+        parts: &Parts,
+        session: &Session,
+        user: &AuthResult,
+        cookies: Vec<HeaderValue>,
+    ) {
+        if cookies.is_empty() {
+            return;
+        }
+        if let Some((token, _)) = continued_poll(parts) {
+            // The previous poll has only just set cookies, but its handover was lost. If this one also ended at once, the
+            // client could poll without a pause for ever.
+            if token.handover_keeper.is_some() {
+                return;
+            }
+            if let Ok(user) = user
+                && let Some(handover) = session.hand_over(user.as_deref(), &cookies)
+            {
+                app.node.keep_poll_handover(token.series, handover);
+            }
+        }
+        self.cookies.lock().extend(cookies);
     }
 }
 
@@ -153,7 +183,16 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _pending = overload.map(|overload| overload.track_pending_users());
 
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
-    let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
+    let (poll_token, poll) = continued_poll(parts).unzip();
+    let session = forward_auth.session(credentials, arrival, poll);
+    if let Some(PollToken { series, handover_keeper: Some(keeper), .. }) = poll_token
+        && let Some(handover) = Box::pin(app.node.take_poll_handover(keeper, series)).await
+        && let Some(user) = session.take_over(&handover)
+        && !user.as_deref().is_some_and(is_revoked)
+    {
+        return Ok(user);
+    }
+
     // The call is boxed, so that it doesn't make the future of every request larger.
     let check = Box::pin(forward_auth.identify(&session, will_retry, is_revoked));
     let Identity { user, cookies, is_fresh } = match overload {
@@ -170,7 +209,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
 
     let context = parts.extensions.get::<Arc<SessionContext>>();
     if let Some(context) = context {
-        context.cookies.lock().extend(cookies);
+        context.pass_on_cookies(app, parts, &session, &user, cookies);
         if !is_fresh && let Ok(Some(user)) = &user {
             context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
             context.body.record();
@@ -212,16 +251,22 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, cause: Unavailable) -
     })
 }
 
-/// If the request is a long poll that follows an earlier one, returns a key made of the id that those polls share and
-/// of the query parameters that select topics and users. A topic in the URL's path is not included.
-fn poll_series_key(parts: &Parts) -> Option<String> {
+/// If the request is a long poll that follows an earlier one, returns its token and what it asks for. A topic in the
+/// URL's path is not included.
+fn continued_poll(parts: &Parts) -> Option<(PollToken, ContinuedPoll)> {
     if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
         return None;
     }
-    let mut parameters = Parameters::parse(parts.uri.query()?);
+    let query = parts.uri.query()?;
+    let mut parameters = Parameters::parse(query);
     let token: PollToken = parameters.take_one("poll").ok()??.parse().ok()?;
     let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
-    Some(format!("{} {selection:?}", token.series))
+    Some((token, ContinuedPoll { series: format!("{} {selection:?}", token.series), query: query.to_owned() }))
+}
+
+/// Whether the response will pass on cookies of the application.
+pub(super) fn sets_cookies(parts: &Parts) -> bool {
+    parts.extensions.get::<Arc<SessionContext>>().is_some_and(|context| !context.cookies.lock().is_empty())
 }
 
 /// Returns the deferred session check, if that is why the caller is treated as anonymous. A raw stream gets none, since it

@@ -45,7 +45,9 @@ mod overload;
 mod pacing;
 mod policies;
 mod policy_drift;
+mod poll_handovers;
 mod presence;
+mod protection;
 mod read_ahead;
 pub(crate) mod remedy;
 mod revocations;
@@ -93,6 +95,7 @@ pub(crate) use self::pacing::CpuAccount;
 use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;
 pub(crate) use self::presence::{PresenceTargets, PresenceUser};
+pub(crate) use self::protection::Protection;
 pub(crate) use self::read_ahead::BufferedOutboxRows;
 pub(crate) use self::settings::{Connections, NodeSettings, TopicDefaults};
 pub use self::startup::NodeError;
@@ -162,6 +165,7 @@ struct Inner {
     client_cpu_budgets: TokenBuckets<u64>,
     overload: Arc<Overload>,
     read_index_requests: consistent_reads::ReadIndexRequests,
+    poll_handovers: poll_handovers::PollHandovers,
     presence: LocalPresence,
     presence_expiry: Arc<PresenceExpiry>,
     /// Notified whenever this node has replicated presence changes.

@@ -43,6 +43,8 @@ impl Remedy {
             NodeError::Recovery(error) => Self::of_checkpoint(error, data_dir),
             NodeError::Start(StartError::Timing(_) | StartError::Expelled(_))
             | NodeError::OtherCluster { .. }
+            | NodeError::ProtectedData { .. }
+            | NodeError::ProtectedCluster { .. }
             | NodeError::Stopped => return None,
         })
     }

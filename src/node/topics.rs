@@ -11,9 +11,10 @@ use super::cluster::wire::{CountStreams, CountSubscribers};
 use super::stream::LEADER_TIMEOUT;
 use super::{CpuAccount, Node};
 use crate::consensus::{ClusterNode, Role};
+use crate::control::capacity::unreserved;
 use crate::domain::{Ending, NodeId, TopicName};
 use crate::rpc::Channel;
-use crate::state::{Search, TopicInfo};
+use crate::state::{Machine, Search, TopicInfo};
 
 /// Timeout for a node to report its stream count.
 const STREAM_COUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,6 +37,12 @@ impl Node {
 
     pub(crate) fn knows_topic(&self, name: &TopicName) -> bool {
         self.inner.consensus.replica().read(|machine| machine.has_topic(name))
+    }
+
+    /// Whether this many more topics leave the backends' reserve alone.
+    pub(crate) fn has_unreserved_topics(&self, count: u64) -> bool {
+        let existing = self.inner.consensus.replica().read(Machine::topic_count) as u64;
+        existing + count <= unreserved(self.inner.settings.quotas.topics)
     }
 
     /// Topics that start with `prefix` and come after `after`, ordered by name.

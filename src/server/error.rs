@@ -60,6 +60,9 @@ pub enum RunError {
     /// The data directory belongs to a cluster other than the one to join.
     #[error(transparent)]
     OtherCluster(NodeError),
+    /// The node has no key, but its data or its cluster has required credentials.
+    #[error(transparent)]
+    Unprotected(NodeError),
     #[error(transparent)]
     Node(NodeError),
     /// The callback for status reports has failed, or the ready file can't be written.
@@ -95,6 +98,7 @@ impl From<NodeError> for RunError {
             NodeError::DataDir(error) => Self::DataDir(error),
             NodeError::Start(StartError::Expelled(reason)) => Self::Expelled(reason),
             error @ NodeError::OtherCluster { .. } => Self::OtherCluster(error),
+            error @ (NodeError::ProtectedData { .. } | NodeError::ProtectedCluster { .. }) => Self::Unprotected(error),
             error => Self::Node(error),
         }
     }

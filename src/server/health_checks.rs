@@ -27,10 +27,6 @@ pub(super) struct HealthChecks {
     pub(super) verifier: Option<Arc<TokenVerifier>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
-    /// Whether every client has full access although `--insecure` is not set, because no authentication is configured.
-    pub(super) is_open_by_default: bool,
-    /// Whether `is_open_by_default` holds, and `--trusted-proxy` shows that the node is behind a proxy.
-    pub(super) is_open_behind_proxy: bool,
 }
 
 impl HealthChecks {
@@ -52,11 +48,8 @@ impl HealthChecks {
             };
             let issuer_error = self.issuer_errors.iter().find_map(|error| error.borrow().clone());
             let auth_errors = self.forward_auth.as_deref().map(ForwardAuth::errors).unwrap_or_default();
-            let is_open =
-                self.is_open_behind_proxy || (self.is_open_by_default && self.metrics.was_forwarded_without_auth());
 
             let findings = [
-                is_open.then(|| Finding::open_behind_proxy(id)),
                 certificate("--tls-cert", self.certificates.clients.as_ref().map(Acceptor::expires)),
                 certificate("--peer-tls-cert", self.certificates.peers.as_ref().map(MutualTls::expires)),
                 self.rejected_files.finding(id),

@@ -130,9 +130,10 @@ pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, 
     keys.refresh().await;
 
     let token_rules = TokenRules {
-        audiences: config.token_audience.0.clone(),
+        audiences: config.audiences(),
+        is_audience_optional: config.is_audience_optional(),
         issuers: config.token_issuer.0.clone(),
-        rejected_claims: config.token_reject_claim.clone(),
+        rejected_claims: config.rejected_claims(),
         life_max: config.token_life_max,
         // Whether users get rights to the per-user topics `inbox:USER`.
         inboxes: config.inboxes,

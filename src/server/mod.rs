@@ -108,6 +108,7 @@ impl Server {
         let config = &self.config;
         self.peer_secret()?;
         Certificates::load(config)?;
+        options::protection(config).check_data_dir(&config.data_dir)?;
         keys::check(config)?;
         hub::keys(config)?;
         options::http_options(config, None, config.listen)?;

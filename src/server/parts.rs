@@ -15,7 +15,7 @@ use super::health_checks::HealthChecks;
 use super::keys::Keys;
 use super::leader_files::LeaderFiles;
 use super::otlp::{self, Exporter};
-use super::prometheus::{CertificateCollector, NodeCollector, OutboxCollector, TokenCollector, WebhookCollector};
+use super::prometheus::{CertificateCollector, NodeCollector, OutboxCollector, WebhookCollector};
 use super::rejected_files::{FileGroup, RejectedFiles};
 use super::reload_timer::ReloadTimer;
 use super::tls::Certificates;
@@ -62,7 +62,7 @@ impl<'a> Parts<'a> {
         let (auth, keys) = keys::load(config).await?.unzip();
         let (hub, hub_keys) = hub::load(config).await?.unzip();
         let keys: Vec<_> = auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()).collect();
-        let options = http::Options { hub, ..options::http_options(config, auth.clone(), listen)? };
+        let options = http::Options { hub, ..options::http_options(config, auth, listen)? };
         let outbox = Outbox::default();
 
         let mut registry = Registry::with_prefix("repl");
@@ -72,7 +72,6 @@ impl<'a> Parts<'a> {
         let peer_metrics = peer::Metrics::register(&mut registry);
         let (tracer, exporter) = otlp::prepare(config, &mut registry).map_err(RunError::Traces)?;
         registry.register_collector(Box::new(CertificateCollector(certificates.clone())));
-        registry.register_collector(Box::new(TokenCollector(auth)));
         registry.register_collector(Box::new(OutboxCollector(outbox.clone())));
 
         let rejected_files = RejectedFiles::default();
@@ -84,8 +83,6 @@ impl<'a> Parts<'a> {
             verifier: options.auth.clone(),
             forward_auth: options.forward_auth.clone(),
             outbox: outbox.clone(),
-            is_open_by_default: config.is_open_by_default(),
-            is_open_behind_proxy: config.is_open_behind_proxy(),
         };
 
         let verifiers = keys.iter().map(|(verifier, _)| Arc::clone(verifier)).collect();

@@ -1,7 +1,6 @@
 //! Exposes the node's counters to Prometheus. Each scrape reads them from the node.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
 use super::tls::Certificates;
-use crate::auth::TokenVerifier;
 use crate::health::Health;
 use crate::histogram::DurationHistogram;
 use crate::node::{ClusterView, Node, NodeMetrics};
@@ -117,18 +115,6 @@ impl Collector for WebhookCollector {
         out.counter("webhook_gaps", help, None, status.gaps)?;
         let help = "Age of the oldest message that the webhook has yet to deliver; measured on the leader";
         out.gauge("webhook_lag_seconds", help, status.lag().as_secs())
-    }
-}
-
-/// Counts tokens accepted without an audience check, which may be meant for another application.
-#[derive(Debug)]
-pub(super) struct TokenCollector(pub(super) Option<Arc<TokenVerifier>>);
-
-impl Collector for TokenCollector {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let count = self.0.as_ref().map_or(0, |auth| auth.unchecked_audiences());
-        let help = "Accepted tokens with an aud claim that was not checked because --token-audience is not set";
-        Scrape(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
     }
 }
 

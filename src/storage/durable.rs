@@ -139,16 +139,10 @@ pub(super) fn temp_path(file: &Path) -> PathBuf {
     name.into()
 }
 
-#[cfg(unix)]
-fn owner_only_dir_builder() -> DirBuilder {
+pub(super) fn owner_only_dir_builder() -> DirBuilder {
     use std::os::unix::fs::DirBuilderExt as _;
 
     let mut builder = DirBuilder::new();
     builder.mode(0o700);
     builder
-}
-
-#[cfg(not(unix))]
-fn owner_only_dir_builder() -> DirBuilder {
-    DirBuilder::new()
 }

@@ -149,8 +149,9 @@ test('an unavailable token issuer is amber, with its address', {skip}, async (t)
   t.after(() => unavailable.close())
   const url = `http://127.0.0.1:${unavailable.address().port}/jwks`
   const {flags, token} = issuer(t)
-  const page = await open(t, await Broker.start(t, ...flags, '--token-jwks-url', url))
-  await signIn(page, token('olga', '--admin'))
+  const provider = ['--token-jwks-url', url, '--token-issuer', 'shop', '--token-reject-claim', 'none']
+  const page = await open(t, await Broker.start(t, ...flags, ...provider))
+  await signIn(page, token('olga', '--admin', '--issuer', 'shop'))
   await expectBanner(page, AMBER, "Node 1 can't fetch the keys of the token issuer", 'Check the issuer', url)
 })
 

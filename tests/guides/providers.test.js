@@ -41,7 +41,7 @@ const SHAPES = {
   'Auth0': {
     user: (sub, org) => ({iss: 'https://DOMAIN/', aud: ['API_IDENTIFIER', 'https://DOMAIN/userinfo'], azp: 'client', sub, org_id: org}),
     accepted: [{gty: 'password'}],
-    rejected: [{gty: 'client-credentials'}],
+    rejected: [{gty: 'client-credentials'}, {sub: 'anon@1'}],
   },
   'Better Auth': {
     user: (sub, org) => ({iss: 'http://BASE_URL', aud: 'http://BASE_URL', sub, orgs: org ? [org] : [], isAnonymous: false}),

@@ -29,7 +29,7 @@ for (const [name, {port, wrap}] of Object.entries(PROXIES)) {
   const options = {addresses: [ADA, BOB, EVE], skip: skipWithout(name)}
 
   testInOwnNetwork(`behind ${name}, each client is shown and limited by its own address, whatever it claims`, options, async (t) => {
-    const node = await Broker.start(t, '--trusted-proxy', '127.0.0.1', ...LIMITS)
+    const node = await Broker.start(t, '--insecure', '--trusted-proxy', '127.0.0.1', ...LIMITS)
     const settings = configurationOf(name)
     // Registered before the proxy, which waits for open streams when it stops.
     const streams = []

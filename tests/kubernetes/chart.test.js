@@ -30,6 +30,8 @@ test('settings of every type reach the node unchanged, and null removes a defaul
     'anonymous-subscribe': ['news:*', 'status'],
     'token-audience': ['web', 'apps, "mobile"'],
     policies: {'room:*': {'max-messages': 2_000_000}},
+    'token-issuer': 'https://id.example.com',
+    'token-reject-claim': ['sub=anon@*'],
     'token-secret-file': null,
     'token-jwks-url': 'https://id.example.com/keys?a=1&b=2',
   }

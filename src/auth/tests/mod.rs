@@ -465,14 +465,31 @@ fn an_unknown_signing_key_is_a_retryable_error_until_a_jwks_refresh_does_not_fin
 }
 
 #[test]
-fn tokens_whose_audience_goes_unchecked_are_counted() {
-    let audience = |audience: Option<&str>| UnsignedToken { audience: audience.map(str::to_owned), ..new_token() };
-    let key = SigningKey::from_secret(SECRET).expect("a secret");
-    let verifier = hmac_verifier();
-    for token in [audience(Some("other-app")), audience(None)] {
-        verifier.verify(&key.issue(&token).expect("signed"), now()).expect("a token");
-    }
-    assert_eq!(verifier.unchecked_audiences(), 1);
+fn a_token_with_an_audience_needs_that_audience_in_the_rules() {
+    let check = |audiences: &[&str], is_audience_optional| {
+        let audiences = audiences.iter().map(ToString::to_string).collect();
+        let verifier = verifier_with(TokenRules { audiences, is_audience_optional, ..TokenRules::default() });
+        let claims = [
+            json!({}),
+            json!({ "aud": [] }),
+            json!({ "aud": "ours" }),
+            json!({ "aud": "theirs" }),
+            json!({ "client_id": "theirs" }),
+        ];
+        claims.map(|mut claims| {
+            claims["exp"] = json!(NOW_SECONDS + 60);
+            verifier.verify(&sign(&claims), now()).is_ok()
+        })
+    };
+    assert_eq!(check(&[], false), [true, true, false, false, false]);
+    assert_eq!(check(&["ours"], true), [true, true, true, false, false]);
+    assert_eq!(check(&["ours"], false), [false, false, true, false, false]);
+}
+
+#[test]
+fn a_key_set_with_a_syntax_error_is_reported_as_invalid_json() {
+    let error = KeySet::parse(br#"{"keys": [{"kty": "OKP"},]}"#).map(drop).expect_err("a trailing comma");
+    assert!(error.to_string().contains("not valid JSON: trailing comma"), "{error}");
 }
 
 #[test]
@@ -541,11 +558,7 @@ fn templates_apply_only_to_a_user_of_this_application_whose_token_has_no_repl_cl
     for repl in [json!({}), json!([]), json!(""), json!(null)] {
         assert_eq!(patterns(&verifier, json!({ "sub": "ada", "repl": repl })), "", "{repl}");
     }
-    for claims in
-        [json!({ "role": "anon" }), json!({ "sub": "ada", "aud": "app" }), json!({ "sub": "ada", "client_id": "app" })]
-    {
-        assert_eq!(patterns(&verifier, claims), "");
-    }
+    assert_eq!(patterns(&verifier, json!({ "role": "anon" })), "");
 
     let rules = TokenRules { audiences: vec!["app".to_owned()], ..TokenRules::default() };
     let verifier = verifier_with_templates(TokenRules { subject_claim: "oid".to_owned(), ..rules });

@@ -48,6 +48,7 @@ pub(crate) mod kind {
     pub(crate) const PROFILES: u8 = 28;
     pub(crate) const DESCRIBE_STORE: u8 = 29;
     pub(crate) const DIVERGED: u8 = 30;
+    pub(crate) const POLL_HANDOVER: u8 = 31;
 }
 
 calls! {

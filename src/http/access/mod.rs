@@ -208,7 +208,8 @@ impl Caller {
         let may_name = |credential: &Credential| credential.rights.admin || !log.is_inbox();
         self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
 
-        let may_publish = |credential: &Credential| credential.rights.allow(Action::Publish, log);
+        let may_publish =
+            |credential: &Credential| credential.rights.allow(Action::Publish, log) && !credential.is_guest_in(log);
         self.require(may_publish, "`presenceLog` needs the permission to publish to that topic, and isn't allowed")?;
         let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
         self.require(
@@ -230,11 +231,20 @@ impl Caller {
         )
     }
 
-    /// Checks that the caller has the `manage` permission, which some topics require for publishing their final
-    /// message.
+    /// Checks that the caller has the `manage` permission, which allows ending any topic.
     pub(super) fn check_may_end_topic(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |credential: &Credential| credential.rights.allow(Action::Manage, topic);
-        self.require(may_manage, "`end` needs the `manage` permission for this topic, and isn't allowed")
+        let denial = if self.is_backend_in(topic) {
+            "`end` needs the `manage` permission for this topic, and isn't allowed"
+        } else {
+            "`end` needs the `manage` permission for this topic or a backend's token (`service`), and isn't allowed"
+        };
+        self.require(may_manage, denial)
+    }
+
+    /// See [`Credential::is_backend_in`]. Without authentication, every caller counts as a backend.
+    pub(super) fn is_backend_in(&self, topic: &TopicName) -> bool {
+        self.credential().is_none_or(|credential| credential.is_backend_in(topic))
     }
 
     /// Narrows `pattern` to the topics that the caller may list.

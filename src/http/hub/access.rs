@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 
 use super::{Hub, METADATA_PATH};
-use crate::auth::{Grants, HubTokenError, TokenError, TokenVerifier};
+use crate::auth::{Grants, HubRole, HubTokenError, TokenError};
 use crate::diagnosis::RefusalReason;
 use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
@@ -56,18 +56,17 @@ impl FromRequestParts<Arc<App>> for HubContext {
 
 impl HubContext {
     /// The rights in a request's token, if it has one: in the header, else in the URL, else in a cookie.
-    pub(super) fn grants(
-        &self,
-        app: &App,
-        verifier: &TokenVerifier,
-        parts: &Parts,
-    ) -> Result<Option<Arc<Grants>>, Problem> {
+    pub(super) fn grants(&self, app: &App, role: HubRole, parts: &Parts) -> Result<Option<Arc<Grants>>, Problem> {
         let now = Timestamp::now();
+        let verifier = match role {
+            HubRole::Publisher => &self.hub.publishers,
+            HubRole::Subscriber => &self.hub.subscribers,
+        };
         let verify = |token: &str| {
-            verifier.verify_for_hub(token, &self.hub.policy, &self.url, now).inspect_err(|error| {
+            verifier.verify_for_hub(token, role, &self.hub.policy, &self.url, now).inspect_err(|error| {
                 if error.is_for_this_hub() {
-                    let reason = matches!(error, HubTokenError::Expired { .. }).then_some(RefusalReason::Expired);
-                    RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
+                    let reason = error.expired_at().map(|_| RefusalReason::Expired);
+                    RefusalAttribution::set(parts, verifier.signed_hub_subject(token).as_deref(), reason);
                 }
             })
         };
@@ -76,9 +75,9 @@ impl HubContext {
         let accept = |verified: Result<Arc<Grants>, HubTokenError>, is_cookie: bool| {
             let grants = verified.map_err(|error| {
                 app.metrics.token_refused(error.reason());
-                let is_temporary = match error {
-                    HubTokenError::Expired { at } => is_cookie && now < at.plus(COOKIE_RENEWAL_WINDOW),
-                    _ => error == HubTokenError::Token(TokenError::NewKey),
+                let is_temporary = match error.expired_at() {
+                    Some(at) => is_cookie && now < at.plus(COOKIE_RENEWAL_WINDOW),
+                    None => error == HubTokenError::Token(TokenError::NewKey),
                 };
                 if is_temporary && kind.is_stream() { Problem::retry_later(kind) } else { error.into() }
             })?;
@@ -108,9 +107,8 @@ impl HubContext {
         let best = cookies.into_iter().rev().map(verify).max_by_key(|verified| match verified {
             Ok(grants) if app.node.is_revoked(&grants.identity) => (1, None),
             Ok(_) => (3, None),
-            Err(HubTokenError::Expired { at }) => (2, Some(*at)),
             Err(HubTokenError::Token(TokenError::NewKey)) => (2, Some(now)),
-            Err(_) => (0, None),
+            Err(error) => error.expired_at().map_or((0, None), |at| (2, Some(at))),
         });
         let Some(verified) = best else { return Ok(None) };
         origin::check_cookie_origin(&app.options, parts)
@@ -119,13 +117,8 @@ impl HubContext {
     }
 
     /// Returns the rights in the request's token, and fails if the request has no token.
-    pub(super) fn required_grants(
-        &self,
-        app: &App,
-        verifier: &TokenVerifier,
-        parts: &Parts,
-    ) -> Result<Arc<Grants>, Problem> {
-        self.grants(app, verifier, parts)?.ok_or_else(|| {
+    pub(super) fn required_grants(&self, app: &App, role: HubRole, parts: &Parts) -> Result<Arc<Grants>, Problem> {
+        self.grants(app, role, parts)?.ok_or_else(|| {
             let code = if parts.headers.contains_key(AUTHORIZATION) {
                 ErrorCode::InvalidRequest
             } else {

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use uuid::Uuid;
 
 use super::access::HubContext;
+use crate::auth::HubRole;
 use crate::domain::{Cursor, IdempotencyKey, TopicName};
 use crate::http::publish_admission::PublishAdmission;
 use crate::http::requester::Requester;
@@ -31,7 +32,7 @@ pub(super) async fn publish(State(app): State<Arc<App>>, context: HubContext, re
 
 async fn store_update(app: &App, context: &HubContext, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
-    let authenticate = || context.required_grants(app, &context.hub.publishers, &parts);
+    let authenticate = || context.required_grants(app, HubRole::Publisher, &parts);
     let grants = authenticate()?;
     let requester = Requester::for_mercure_client(&parts, Some(&grants));
     if grants.is_publisher()

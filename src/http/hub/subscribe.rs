@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::access::HubContext;
 use super::first_id::InitialEventIdFormat;
-use crate::auth::Grants;
+use crate::auth::{Grants, HubRole};
 use crate::broker::frame;
 use crate::domain::{MemberData, Timestamp, UserId};
 use crate::http::request_kind::{RequestKind, StreamRoute};
@@ -49,9 +49,9 @@ pub(super) async fn subscribe(State(app): State<Arc<App>>, context: HubContext, 
 async fn open_stream(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
     let HubContext { hub, url } = context;
     let grants = if hub.anonymous {
-        context.grants(app, &hub.subscribers, parts)?
+        context.grants(app, HubRole::Subscriber, parts)?
     } else {
-        Some(context.required_grants(app, &hub.subscribers, parts)?)
+        Some(context.required_grants(app, HubRole::Subscriber, parts)?)
     };
 
     let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();

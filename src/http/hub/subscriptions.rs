@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 
 use super::access::HubContext;
+use crate::auth::HubRole;
 use crate::http::body::JSON;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem, echo};
@@ -32,7 +33,7 @@ async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) 
         ));
     }
 
-    let grants = context.required_grants(app, &context.hub.subscribers, parts)?;
+    let grants = context.required_grants(app, HubRole::Subscriber, parts)?;
     let path = SubscriptionsPath::parse(parts.uri.path());
     let id = path.id();
     if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {

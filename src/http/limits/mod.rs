@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) use self::client_ip::{ClientIp, Remote};
 pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
 use self::daily_quota::DailyQuota;
-pub(crate) use self::proxies::{Proxies, is_forwarded};
+pub(crate) use self::proxies::{Proxies, forwarded_addresses, forwarded_hosts, is_forwarded};
 pub(crate) use self::refusals::{Limit, RecentRefusals, Refusals};
 pub(super) use crate::token_buckets::TokenBuckets;
 

@@ -135,6 +135,28 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
+/// Every address from which a request says that it was forwarded. `None` stands for an entry that is no address.
+pub(crate) fn forwarded_addresses(headers: &HeaderMap) -> impl Iterator<Item = Option<IpAddr>> {
+    let listed = [X_FORWARDED_FOR, "x-real-ip"].into_iter().flat_map(|name| header_entries_reversed(headers, name));
+    listed.chain(forwarded_parameters(headers, "for=")).map(|text| Some(parse_address(text)?.ip()))
+}
+
+/// Every host for which a request says that it was forwarded. `None` stands for an entry that is no text.
+pub(crate) fn forwarded_hosts(headers: &HeaderMap) -> impl Iterator<Item = Option<&str>> {
+    let hosts = header_entries_reversed(headers, "x-forwarded-host").chain(forwarded_parameters(headers, "host="));
+    hosts.map(|host| Some(std::str::from_utf8(host).ok()?.trim_matches('"')))
+}
+
+fn forwarded_parameters<'a>(headers: &'a HeaderMap, prefix: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    header_entries_reversed(headers, FORWARDED.as_str()).flat_map(move |element| parameter_values(element, prefix))
+}
+
+/// The values of a parameter in an element of `Forwarded`. `prefix` is its name, followed by `=`.
+fn parameter_values<'a>(element: &'a [u8], prefix: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    let pairs = element.split(|byte| *byte == b';').filter_map(|pair| pair.trim_ascii().split_at_checked(prefix.len()));
+    pairs.filter(|(name, _)| name.eq_ignore_ascii_case(prefix.as_bytes())).map(|(_, value)| value)
+}
+
 /// The comma-separated entries of a header, last first. Quotes are ignored, because a client could otherwise hide a
 /// proxy's entry by leaving a quote open.
 fn header_entries_reversed<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
@@ -148,8 +170,7 @@ fn header_entries_reversed<'a>(headers: &'a HeaderMap, name: &str) -> impl Itera
 /// Parses the `for` parameter of an element of `Forwarded` (RFC 7239, section 4). An element with two of them is
 /// invalid, since the client may have injected one through another parameter, such as `host`.
 fn parse_forwarded_for(element: &[u8]) -> Option<SocketAddr> {
-    let pairs = element.split(|byte| *byte == b';').filter_map(|pair| pair.trim_ascii().split_at_checked("for=".len()));
-    let mut values = pairs.filter(|(name, _)| name.eq_ignore_ascii_case(b"for=")).map(|(_, value)| value);
+    let mut values = parameter_values(element, "for=");
     let value = values.next()?;
     if values.next().is_some() { None } else { parse_address(value) }
 }

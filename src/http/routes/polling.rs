@@ -16,6 +16,7 @@ use super::subscribe;
 use crate::broker::frame;
 use crate::http::query::{self, FromParameters, Parameters};
 use crate::http::request_kind::RequestKind;
+use crate::http::requester::Requester;
 use crate::http::retry_later::{RetryLater, STREAM_HEADERS};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, Problem};
@@ -62,9 +63,11 @@ impl FromParameters for PollQuery {
 }
 
 impl PollQuery {
-    pub(super) fn to_poll_request(&self, kind: RequestKind) -> Option<PollRequest> {
-        let RequestKind::Poll { wait } = kind else { return None };
-        Some(PollRequest { wait: wait.min(WAIT_MAX), token: self.token })
+    /// A poll that sets cookies doesn't wait, since a proxy would hold them back meanwhile.
+    pub(super) fn to_poll_request(&self, requester: &Requester) -> Option<PollRequest> {
+        let RequestKind::Poll { wait } = requester.kind else { return None };
+        let wait = if requester.sets_cookies { Duration::ZERO } else { wait.min(WAIT_MAX) };
+        Some(PollRequest { wait, token: self.token, hands_over: requester.sets_cookies && self.token.is_some() })
     }
 }
 

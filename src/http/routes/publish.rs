@@ -63,8 +63,8 @@ pub(crate) struct MessageBody<'a> {
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
-    /// set `end`. Ending a user's inbox (`inbox:USER`), or a topic whose `endPermission` is `manage`, requires the
-    /// `manage` permission.
+    /// set `end`. It needs the `manage` permission, or a backend's token. For a user's inbox (`inbox:USER`), or a
+    /// topic whose `endPermission` is `manage`, a backend needs that permission too.
     #[serde(default)]
     pub(super) end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
@@ -355,7 +355,8 @@ pub(super) fn larger_than_retention_problem(bytes_max: u64) -> Problem {
 
 impl App {
     /// Derives the idempotency keys to store, and sets the sender if the topic records senders. A sender in the request
-    /// is replaced instead of rejected, because programs forward messages with their headers.
+    /// is replaced or removed instead of rejected, because programs forward messages with their headers. Only a
+    /// backend's is stored, and only in a topic that doesn't record senders.
     pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
         let mut scope = None;
         if self.node.stamps_sender(topic) {
@@ -366,6 +367,10 @@ impl App {
                 message.headers = message.headers.with_sender(subject);
             }
             scope = caller.credential().map(|one| one.key_scope(topic));
+        } else if !caller.is_backend_in(topic) {
+            for message in messages.iter_mut().filter(|message| message.headers.has_sender()) {
+                message.headers = message.headers.with_sender(None);
+            }
         }
         self.node.derive_idempotency_keys(topic, messages, scope.as_ref());
     }
@@ -391,7 +396,7 @@ impl App {
         has_caught_up_with_leader: &mut bool,
     ) -> Result<(), Problem> {
         let Err(refusal) = caller.check_may_end_topic(topic) else { return Ok(()) };
-        if self.is_inbox(topic) {
+        if self.is_inbox(topic) || !caller.is_backend_in(topic) {
             return Err(refusal);
         }
 

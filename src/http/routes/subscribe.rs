@@ -296,7 +296,7 @@ pub(crate) async fn stream_many_topics(
 
     let request = query.into_stream_request(selection, presence_targets, &resume, caller, &app)?;
     let request = if wants_detailed_gaps { request.with_detailed_gaps() } else { request };
-    let poll = poll.to_poll_request(requester.kind);
+    let poll = poll.to_poll_request(&requester);
     let opened = app
         .admit_and_open_stream(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester)
         .await;

@@ -165,11 +165,11 @@ async fn a_list_has_only_topics_that_the_token_has_a_right_to() {
         (names.join(" "), response.at("/next").as_str().unwrap_or_default().to_owned())
     };
     let some = token(&["b"], &["c:*"], &["d"], false);
-    assert_eq!(list(Some(&some), "").await, ("b c:1 c:2 c:3 d".to_owned(), String::new()));
+    assert_eq!(list(Some(&some), "").await, ("b c:1 c:2 c:3 d public:x".to_owned(), String::new()));
     assert_eq!(list(Some(&some), "?limit=2").await, ("b c:1".to_owned(), "c:1".to_owned()));
-    assert_eq!(list(Some(&some), "?limit=2&after=c:2").await, ("c:3 d".to_owned(), String::new()));
+    assert_eq!(list(Some(&some), "?limit=2&after=c:3").await, ("d public:x".to_owned(), String::new()));
     assert_eq!(list(None, "").await.0, "public:x");
-    assert_eq!(list(Some(&token(&[], &[], &[], true)), "").await.0, "");
+    assert_eq!(list(Some(&token(&[], &[], &[], true)), "").await.0, "public:x");
 }
 
 #[tokio::test]
@@ -232,8 +232,9 @@ async fn metrics_are_only_for_admins_and_health_is_public() {
         assert_eq!(code(Some(&admin), path).await, "");
     }
     // `/cluster` is for node discovery: any permission suffices, even an anonymous one.
-    assert_eq!((code(None, "/cluster").await, code(Some(&user), "/cluster").await), (String::new(), String::new()));
-    assert_eq!(code(Some(&nobody), "/cluster").await, "forbidden");
+    for token in [None, Some(user.as_str()), Some(nobody.as_str())] {
+        assert_eq!(code(token, "/cluster").await, "");
+    }
     // Peer addresses are only for admins.
     for path in ["/cluster", "/cluster/nodes", "/cluster/nodes?for=stream"] {
         let peer = async |token: &str| {

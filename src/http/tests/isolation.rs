@@ -33,7 +33,8 @@ async fn only_a_user_with_the_manage_permission_can_close_an_inbox() {
 #[tokio::test]
 async fn a_topic_or_its_policy_can_require_the_manage_permission_for_closing_it() {
     let api = Api::with_auth(&["open", "patched", "bulk:1"]).await;
-    let (manager, writer) = (token(&["**"], &[], &["**"], true), token(&["**"], &[], &[], false));
+    let manager = token(&["**"], &[], &["**"], true);
+    let backend = sign(&UnsignedToken { publish: patterns(&["**"]), service: true, ..new_token() });
     let change = async |method, path, body: Value| api.send_as(&manager, json(method, path, body.to_string())).await;
     change(Method::PATCH, "/topics/open", json!({ "endPermission": "publish" })).await;
 
@@ -47,10 +48,10 @@ async fn a_topic_or_its_policy_can_require_the_manage_permission_for_closing_it(
     assert_eq!(conflict.at("/existing/endPermission"), "manage");
 
     let (plain, end) = (json!({ "value": 1 }), json!({ "value": 1, "end": true }));
-    assert_eq!(api.post_as(&writer, "/topics/open", &end).await.code(), "");
+    assert_eq!(api.post_as(&backend, "/topics/open", &end).await.code(), "");
     for path in ["patched", "bulk:1", "created", "new:1"].map(|topic| format!("/topics/{topic}")) {
         let mut codes = Vec::new();
-        for (token, body) in [(&writer, &end), (&writer, &plain), (&writer, &end), (&manager, &end)] {
+        for (token, body) in [(&backend, &end), (&backend, &plain), (&backend, &end), (&manager, &end)] {
             codes.push(api.post_as(token, &path, body).await.code());
         }
         assert_eq!(codes, ["forbidden", "", "forbidden", ""], "{path}");

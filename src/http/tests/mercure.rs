@@ -404,3 +404,45 @@ async fn the_audience_of_a_token_may_be_any_public_url_of_the_hub() {
         assert_eq!(api.hub_stream("", Some(&sign(SUBSCRIBERS, "at+jwt", &claims))).await.status(), status, "{host}");
     }
 }
+
+/// The statuses of a subscription and of a publish with a 0.x token that has these claims too.
+async fn statuses(api: &Api, claims: &Value) -> [u16; 2] {
+    let mut claims = claims.clone();
+    claims["mercure"] = json!({ "publish": ["*"], "subscribe": ["*"] });
+    let subscribe =
+        with_token(request(Method::GET, &format!("{PATH}?topic=a"), ""), Some(&sign(SUBSCRIBERS, "JWT", &claims)));
+    let published = api.post_update(&sign(PUBLISHERS, "JWT", &claims), END).await;
+    [api.respond(subscribe).await, published].map(|response| response.status().as_u16())
+}
+
+#[tokio::test]
+async fn a_0_x_token_need_not_have_an_issuer_or_an_audience_but_not_another_one() {
+    let url = "https://hub.example/.well-known/mercure";
+    let urls = vec![crate::mercure::HubUrl::parse(url).expect("a URL")];
+    let api = Api::with_hub(Hub { policy: HubPolicy { urls, legacy_tokens: true, ..hub().policy }, ..hub() }).await;
+    for (claims, status) in [
+        (json!({}), 200),
+        (json!({ "iss": "app", "aud": url }), 200),
+        (json!({ "iss": "other" }), 401),
+        (json!({ "iss": "app", "aud": "other" }), 401),
+    ] {
+        assert_eq!(statuses(&api, &claims).await, [status; 2], "{claims}");
+    }
+}
+
+#[tokio::test]
+async fn a_revocable_subscriber_token_expires_before_its_revocation_would() {
+    let api = Api::with_hub(Hub { policy: HubPolicy { legacy_tokens: true, ..hub().policy }, ..hub() }).await;
+    let [old, recent, far] = [in_an_hour() - 25 * 3_600, in_an_hour() - 3_600, in_an_hour() + 30 * 86_400];
+    for (claims, status) in [
+        (json!({ "iat": old }), 200),
+        (json!({ "sub": "ada", "iat": recent, "exp": far }), 200),
+        (json!({ "sub": "ada", "exp": in_an_hour() }), 200),
+        (json!({ "sub": "ada" }), 401),
+        (json!({ "jti": "1", "exp": far }), 401),
+        (json!({ "sub": "ada", "iat": old }), 401),
+        (json!({ "sub": "ada", "iat": old, "exp": in_an_hour() }), 401),
+    ] {
+        assert_eq!(statuses(&api, &claims).await, [status, 200], "{claims}");
+    }
+}

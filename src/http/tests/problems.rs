@@ -9,7 +9,7 @@ use axum::routing::get;
 
 use super::*;
 use crate::domain::{NodeId, Timestamp, TraceContext};
-use crate::http::{ErrorCode, Limit, Problem, RateLimiter};
+use crate::http::{ErrorCode, Limit, Problem, RateLimiter, Reach};
 use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ReadError, WriteError};
 use crate::state::{CodecError, Refusal};
 use crate::trace::Tracer;
@@ -62,6 +62,7 @@ async fn every_error_code_has_a_response_that_matches_its_golden_file() {
     let broken = futures_util::stream::iter([Err::<Bytes, _>(io::Error::from(io::ErrorKind::ConnectionReset))]);
     let never = futures_util::stream::pending::<Result<Bytes, io::Error>>();
     let misdirected = with_headers(request(Method::GET, "/livez", ""), &[("host", "evil.com")]);
+    let forwarded = with_headers(request(Method::GET, "/topics", ""), &[("x-forwarded-for", "192.0.2.1")]);
     let with_auth = Api::with_auth(&[]).await;
     let mut from_elsewhere = request(Method::GET, "/topics", "");
     from_elsewhere.headers_mut().insert("cookie", "__Secure-repl_token=x".parse().expect("a value"));
@@ -92,6 +93,7 @@ async fn every_error_code_has_a_response_that_matches_its_golden_file() {
         api.post("/topics/t", " ".repeat(65_537)).await,
         api.send(request(Method::POST, "/topics/t", "value=1")).await,
         api.send(misdirected).await,
+        Api::with(Options { reach: Reach::Machine, ..Options::default() }).await.send(forwarded).await,
         api.post_lines("/topics/t", "{\"value\":2,\"key\":\"used\"}").await,
         api.post("/topics/t?ageMs=600001", r#"{"value":1,"key":"used"}"#).await,
         untraced_response(Problem::tls_required()).await,

@@ -105,7 +105,7 @@ async fn backends_have_no_quotas() {
 
 #[tokio::test]
 async fn only_operators_see_which_users_filled_the_storage_of_the_cluster() {
-    let api = Api::with_node(with_inboxes(), |node| node.total_bytes_max = Some(1_050)).await;
+    let api = Api::with_node(with_inboxes(), |node| node.total_bytes_max = Some(1_200)).await;
     api.post_as(&token_of("mallory", &[]), "/topics/inbox:ada", &message("a")).await;
     let cause = r#"users who stored the most: "mallory" (1.0 KiB); topics that grew most: "inbox:ada" (1.0 KiB)"#;
     let for_operators = api.get_as(&token(&[], &[], &[], true), "/cluster").await;

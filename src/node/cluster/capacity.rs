@@ -11,7 +11,7 @@ use super::observer::Observer;
 use crate::consensus::{Consensus, Headroom};
 use crate::control::ClusterState;
 use crate::control::capacity::{
-    Disk, DiskReading, NoRoom, disk_shortage, first_full_at, is_near_total, portion_of_majority,
+    Disk, DiskReading, NoRoom, disk_shortage, first_full_at, is_near_total, portion_of_majority, unreserved,
 };
 use crate::domain::NodeId;
 use crate::health::{DiskUse, Finding};
@@ -71,6 +71,21 @@ impl DiskCapacity {
             Some(no_room) if !consensus.replica().read(are_duplicates) => Err(no_room),
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Whether these messages leave the backends' reserve alone, after other writes have added `pending_bytes`. Messages
+    /// that evict as much as they add always do.
+    pub(crate) fn has_unreserved_space(&self, by_topic: &[TopicMessages<'_>], pending_bytes: u64) -> bool {
+        let read = |machine: &Machine| (machine.retained_bytes(), machine.bytes_added_by(by_topic));
+        let (retained, added) = self.consensus.replica().read(read);
+        if added == 0 {
+            return true;
+        }
+
+        let bytes = pending_bytes + added;
+        let disk_reserve = self.observer.own_disk().map_or(0, |reading| reading.disk.backend_reserve());
+        self.total_bytes_max.is_none_or(|max| retained + bytes <= unreserved(max))
+            && self.space_shortage(bytes + disk_reserve).is_none()
     }
 
     /// Waits until the next checkpoint has room for deleting, changing or expiring more topics. Returns `false` if the

@@ -14,6 +14,7 @@ use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress,
 use crate::control::report::{Asker, Readings, Status};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
 use crate::node::WebhookStatus;
+use crate::node::poll_handovers::TakeHandover;
 use crate::node::presence::profile::{AskProfiles, Profile};
 use crate::node::stream::{ListStreams, StreamSummary};
 use crate::node::users::{AskUser, UserReply};
@@ -43,6 +44,7 @@ calls! {
         kind::REBALANCE => Rebalance -> u64,
         kind::PROFILES => AskProfiles -> Vec<Option<Profile>>,
         kind::DIVERGED => Diverged -> (),
+        kind::POLL_HANDOVER => TakeHandover -> Option<String>,
     }
 }
 
@@ -89,7 +91,7 @@ pub(crate) struct StatusReply {
     /// The time of the node's clock.
     pub(super) time: Timestamp,
     /// The node's [health report](crate::control::report), as JSON.
-    pub(super) report: String,
+    pub(in crate::node) report: String,
     /// Only for a caller that has identified itself.
     pub(super) readings: Option<Readings>,
 }
@@ -221,7 +223,11 @@ pub(crate) struct Discover {
 /// The response to [`Discover`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Discovered {
-    BootstrapPeer(BootstrapPeer),
+    NewNode {
+        peer: BootstrapPeer,
+        #[serde(deserialize_with = "default_if_absent")]
+        requires_credentials: bool,
+    },
     /// A member of an existing cluster.
     Member {
         cluster: [u8; 16],

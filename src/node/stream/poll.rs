@@ -15,7 +15,7 @@ use super::{Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamReq
 use crate::broker::frame::{self, Control, GapReason};
 use crate::broker::{Delivery, Subscription};
 use crate::diagnosis::{EndReason, POLL_SERIES};
-use crate::domain::Selection;
+use crate::domain::{NodeId, Selection};
 use crate::node::Node;
 use crate::node::history::ReadError;
 use crate::state::Machine;
@@ -35,6 +35,8 @@ pub(crate) struct PollRequest {
     pub(crate) wait: Duration,
     /// The token with which the previous poll ended.
     pub(crate) token: Option<PollToken>,
+    /// Whether this node keeps a [handover](crate::node::poll_handovers) for the next poll.
+    pub(crate) hands_over: bool,
 }
 
 /// The state that a client passes from one poll to the next in the URL. Unused fields are 0, so that the URL rarely
@@ -48,6 +50,8 @@ pub(crate) struct PollToken {
     /// The cluster's count of topic deletions if the poll has reported a deletion, or else 0. An unchanged count tells
     /// the next poll that the client already knows the deletions that it finds.
     topic_deletion_count: u64,
+    /// The node that keeps a handover for the next poll, if any.
+    pub(crate) handover_keeper: Option<NodeId>,
 }
 
 /// The state that is specific to a poll.
@@ -65,10 +69,15 @@ pub(super) struct Poll {
     /// Whether a topic deletion that this poll reports may be news to the client. Only then does it end the poll early.
     may_have_new_deletion: bool,
     has_reported_deletion: bool,
+    handover_keeper: Option<NodeId>,
 }
 
 impl Poll {
-    pub(super) fn new(node: &Node, request: &StreamRequest, PollRequest { wait, token }: PollRequest) -> Self {
+    pub(super) fn new(
+        node: &Node,
+        request: &StreamRequest,
+        PollRequest { wait, token, hands_over }: PollRequest,
+    ) -> Self {
         let opened = Instant::now();
         let watched =
             Selection { topics: request.presence_targets.internal_topics().collect(), ..Selection::default() };
@@ -87,6 +96,7 @@ impl Poll {
             may_have_new_deletion: token
                 .map_or_else(is_behind, |token| token.topic_deletion_count != topic_deletion_count),
             has_reported_deletion: false,
+            handover_keeper: hands_over.then(|| node.inner.consensus.node()),
         }
     }
 
@@ -131,6 +141,7 @@ impl Poll {
             series: self.series,
             presence_version,
             topic_deletion_count: if self.has_reported_deletion { self.topic_deletion_count } else { 0 },
+            handover_keeper: self.handover_keeper,
         }
     }
 }
@@ -170,8 +181,11 @@ impl Stream {
 
         let presence_version =
             self.presence_watch.as_ref().and_then(|watch| watch.known_versions.of(None)).unwrap_or_default();
-        let token =
-            if self.has_sent_ready_event { Some(poll.next_token(presence_version)) } else { poll.previous_token };
+        let token = if self.has_sent_ready_event {
+            Some(poll.next_token(presence_version))
+        } else {
+            poll.previous_token.map(|token| PollToken { handover_keeper: poll.handover_keeper, ..token })
+        };
         if matches!(self.phase, Phase::Live) {
             self.position = self.position.max(self.subscription.resume_position().unwrap_or_default());
         }
@@ -219,7 +233,8 @@ impl PollToken {
 
 impl fmt::Display for PollToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.series, self.presence_version, self.topic_deletion_count)
+        write!(f, "{}.{}.{}", self.series, self.presence_version, self.topic_deletion_count)?;
+        self.handover_keeper.iter().try_for_each(|keeper| write!(f, ".{}", keeper.get()))
     }
 }
 
@@ -227,9 +242,14 @@ impl FromStr for PollToken {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let mut numbers = text.splitn(3, '.');
+        let mut numbers = text.splitn(4, '.');
         let mut next = || numbers.next().and_then(|number| number.parse().ok()).ok_or(());
-        let token = Self { series: next()?, presence_version: next()?, topic_deletion_count: next()? };
+        let token = Self {
+            series: next()?,
+            presence_version: next()?,
+            topic_deletion_count: next()?,
+            handover_keeper: next().ok().map(NodeId::new),
+        };
         if POLL_SERIES.contains(&token.series) { Ok(token) } else { Err(()) }
     }
 }

@@ -57,6 +57,7 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
         user_history_bytes: 1024 * 1024,
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
+        protection: crate::node::Protection::Missing,
         is_temporary: false,
         is_ephemeral: false,
         ephemeral_timeout: Duration::MAX,

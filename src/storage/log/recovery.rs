@@ -16,6 +16,7 @@ use super::segment::{self, ClosedSegment, Header, Location, Segment};
 use super::synced_offset::{LogOffset, SyncedOffsetFile};
 use super::view::{LogState, LogView};
 use crate::storage::durable::as_instant;
+use crate::storage::durable::owner_only_dir_builder;
 
 /// A log that was read from disk.
 pub(super) struct RecoveredLog {
@@ -34,7 +35,7 @@ pub(super) struct RecoveredLog {
 
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
 pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog, SyncedOffsetFile), LogError> {
-    fs::create_dir_all(dir).map_err(LogError::io("create", dir))?;
+    owner_only_dir_builder().recursive(true).create(dir).map_err(LogError::io("create", dir))?;
     if let Some(parent) = dir.parent()
         && !parent.as_os_str().is_empty()
     {

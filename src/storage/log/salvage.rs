@@ -5,7 +5,6 @@
 //! the vote, and says with which entry it continues.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +17,7 @@ use super::synced_offset::{LogOffset, SyncedOffsetFile};
 use super::view::LogState;
 use crate::domain::LogIndex;
 use crate::storage::durable;
+use crate::storage::durable::owner_only_dir_builder;
 
 /// All intact records of a log that is not open. Its methods may do blocking I/O.
 #[derive(Debug, Default)]
@@ -145,7 +145,7 @@ impl SalvagedLog {
         let entries = (first.get()..).map(LogIndex::new).zip(payloads);
         let entries = entries.map(|(index, payload)| Record::Entry { index, payload }).collect();
 
-        fs::create_dir_all(&self.dir).map_err(LogError::io("create", &self.dir))?;
+        owner_only_dir_builder().recursive(true).create(&self.dir).map_err(LogError::io("create", &self.dir))?;
         let (new, _, bytes) = Segment::create(&self.dir, self.last_segment + 1, 0, &state, entries)?;
         SyncedOffsetFile::create(&self.dir, LogOffset { segment: new.number, bytes })?;
 

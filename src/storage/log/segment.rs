@@ -12,6 +12,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -151,7 +152,7 @@ impl Segment {
         let path = path(dir, number);
         let temp = path.with_extension(TEMP_EXTENSION);
         // This overwrites any temporary file that a crash has left.
-        let create = || OpenOptions::new().write(true).create(true).truncate(true).open(&temp);
+        let create = || OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp);
         let file = descriptors::retry_while_exhausted(create).map_err(LogError::io("create", &temp))?;
         file.write_all_at(&[header.encode(), preamble].concat(), 0).map_err(LogError::io("write", &temp))?;
         file.sync_all().map_err(LogError::io("sync", &temp))?;

@@ -103,31 +103,6 @@ fn config_check_finds_what_a_node_would_refuse() {
 }
 
 #[test]
-fn config_check_warns_of_an_issuer_whose_tokens_for_other_applications_are_accepted() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
-    let (key, secret) = (path("jwk.json"), path("secret"));
-    fs::write(&key, r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#)
-        .expect("written");
-    fs::write(&secret, "x".repeat(32)).expect("written");
-    let valid = "a node can start with these settings\n";
-    for issuer in [["--token-jwks-url", "https://id.example/jwks.json"], ["--token-key-file", &key]] {
-        let check = |more: &[&str]| config(&[&["check"], &issuer[..], more].concat(), &[]);
-        let (code, text) = check(&[]);
-        assert!(code == Some(0) && text.contains("warning: without --token-audience"), "{text}");
-        let (_, document) = check(&["--output", "json"]);
-        let document: Value = serde_json::from_str(&document).expect("JSON");
-        assert_eq!((&document["valid"], document["warnings"].as_array().map(Vec::len)), (&json!(true), Some(1)));
-        assert_eq!(check(&["--token-audience", "chat"]).1, valid);
-    }
-    assert_eq!(
-        config(&["check", "--token-secret-file", &secret], &[]).1,
-        valid,
-        "a dedicated secret needs no audience"
-    );
-}
-
-#[test]
 fn the_default_settings_file_is_valid() {
     let (code, template) = config(&["defaults"], &[]);
     assert_eq!(code, Some(0));

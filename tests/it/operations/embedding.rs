@@ -45,8 +45,12 @@ async fn an_embedded_hub_with_an_issuer_rejects_anonymous_topic_creation() {
     tokio::spawn(async move { while issuer.accept().await.is_ok() {} });
     let directory = tempfile::tempdir().expect("a directory");
     // On loopback, a hub leaves the rest of the API open.
-    let given =
-        [("REPL_LISTEN", "0.0.0.0:0"), ("REPL_MERCURE_PUBLISHER_JWKS_URL", &url), ("REPL_MERCURE_ANONYMOUS", "true")];
+    let given = [
+        ("REPL_LISTEN", "0.0.0.0:0"),
+        ("REPL_MERCURE_PUBLISHER_JWKS_URL", &url),
+        ("REPL_MERCURE_ISSUER", "shop"),
+        ("REPL_MERCURE_ANONYMOUS", "true"),
+    ];
 
     let create = async |node: StartupReport| drop(Client::new().create(&node.url, "orders").await.expect(401));
     with_node(config(&directory, &given), create).await;

@@ -264,8 +264,12 @@ async fn health_warns_if_other_nodes_lack_the_capacity_to_take_over_the_streams_
 async fn an_issuer_that_is_down_is_reported_and_only_operators_see_the_cause() {
     let (mut cluster, issuer) = (Cluster::without_nodes(&[]), ReservedAddress::new());
     let (secret, url) = (cluster.write_token_secret(), format!("http://{}/jwks", issuer.address));
-    cluster.add(&["--token-secret-file", &secret, "--token-jwks-url", &url, "--anonymous-subscribe", "**"]).await;
-    let token = repl(&["token", "create", "--secret-file", &secret, "--admin"]).output().expect("it runs").stdout;
+    let provider = ["--token-jwks-url", &url, "--token-issuer=shop", "--token-reject-claim=none"];
+    cluster.add(&[&provider[..], &["--token-secret-file", &secret, "--anonymous-subscribe", "**"]].concat()).await;
+    let token = repl(&["token", "create", "--secret-file", &secret, "--admin", "--issuer=shop"])
+        .output()
+        .expect("it runs")
+        .stdout;
     let operator = Observer { cluster: &cluster, node: 0, token: std::str::from_utf8(&token).expect("UTF-8").trim() };
     let text = "Node 1 can't fetch the keys of the token issuer";
     let health = operator.wait_for_fault("issuer_unreachable", "warning", text, "Check the issuer").await;
@@ -310,11 +314,12 @@ async fn every_node_records_cluster_wide_traffic_history() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_without_the_token_secret_is_reported_but_raises_no_alert() {
+async fn an_insecure_node_that_joins_without_the_token_secret_is_reported_but_raises_no_alert() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     cluster.add(&["--bootstrap", "--token-secret-file", &secret]).await;
-    let open = cluster.join().await;
+    let peer = cluster.nodes[0].startup_info().peer.clone();
+    let open = cluster.add(&["--join", &peer, "--insecure"]).await;
 
     let url = format!("{}/cluster", cluster.url(open));
     let notice = wait_until("/cluster has the notice", async || {

@@ -13,7 +13,7 @@ use crate::support::terminal::Terminal;
 #[tokio::test]
 async fn a_client_behind_a_trusted_proxy_has_its_own_rate_limit_and_health_reports_its_ip_address() {
     let mut cluster = Cluster::without_nodes(&[]);
-    cluster.add(&["--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"]).await;
+    cluster.add(&["--insecure", "--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"]).await;
     let (client, url, mut topics) = (&cluster.client, cluster.url(0), 0..);
     let mut create = async |forwarded_for: &str| {
         let request = client.request(Method::POST, &format!("{url}/topics")).header("x-forwarded-for", forwarded_for);
@@ -33,7 +33,7 @@ async fn a_client_behind_a_trusted_proxy_has_its_own_rate_limit_and_health_repor
 
 #[tokio::test]
 async fn the_configured_header_tells_clients_apart_behind_proxies_that_write_different_headers() {
-    let settings = ["--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"];
+    let settings = ["--insecure", "--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"];
     for (header, expected) in
         [(&[][..], [201, 429, 429]), (&["--trusted-proxy-header", "X-Forwarded-For"], [201, 201, 429])]
     {
@@ -50,31 +50,6 @@ async fn the_configured_header_tells_clients_apart_behind_proxies_that_write_dif
             cluster.nodes[0].wait_for_log("--trusted-proxy-header").await;
         }
     }
-}
-
-#[tokio::test]
-async fn a_node_without_authentication_warns_behind_a_proxy_unless_the_insecure_flag_is_set() {
-    let trusted = ["--trusted-proxy", "10.0.0.1"];
-    for (more, warns) in [(&[][..], true), (&["--insecure"], false), (&["--anonymous-subscribe", "news"], false)] {
-        let (code, text) = config(&[&["check"], &trusted[..], more].concat(), &[]);
-        assert_eq!((code, text.contains("warning: with --trusted-proxy")), (Some(0), warns), "{text}");
-    }
-
-    let mut cluster = Cluster::without_nodes(&[]);
-    cluster.add(&[&trusted[..], &["--bootstrap"]].concat()).await;
-    let first = cluster.nodes[0].startup_info().peer.clone();
-    for more in [&["--insecure"][..], &[], &[]] {
-        cluster.add(&[&["--join", &first, "--learner"], more].concat()).await;
-    }
-    for node in [1, 2] {
-        let request = cluster.client.request(Method::GET, &format!("{}/topics", cluster.url(node)));
-        cluster.client.send(request.header("x-forwarded-for", "192.0.2.1")).await.expect(200);
-    }
-    let at = health::at(&cluster, 0);
-    at.wait_for_fault("open_behind_proxy", "warning", "Node 1 is behind a proxy", "--insecure").await;
-    at.wait_for_fault("open_behind_proxy", "warning", "Node 3 is behind a proxy", "--insecure").await;
-    let health = cluster.client.get(cluster.url(0), "/cluster").await.text;
-    assert_eq!(health.matches("open_behind_proxy").count(), 2, "{health}");
 }
 
 #[test]

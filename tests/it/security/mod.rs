@@ -4,6 +4,7 @@ mod connection_limits;
 mod forward_auth;
 mod guards;
 mod hostile_input;
+mod open_nodes;
 mod registry_limits;
 mod rejected_claims;
 mod revocations;

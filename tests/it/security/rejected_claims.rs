@@ -38,12 +38,17 @@ impl Site {
         let mut cluster = Cluster::without_nodes(&["--inboxes", "--anonymous-subscribe", "public"]);
         let secret = cluster.write_token_secret();
         let keys = ["--token-secret-file", &secret, "--token-jwks-url", &jwks_url, "--auth-url", &auth_url];
-        cluster.add(&[&keys[..], &RULES].concat()).await;
+        cluster
+            .add(
+                &[&keys[..], &["--token-issuer=shop", "--token-audience=other", "--token-audience=none"], &RULES]
+                    .concat(),
+            )
+            .await;
         Self { cluster, secret, auth_calls }
     }
 
     fn token(&self, user: &str, status: &str) -> String {
-        sign(&self.secret, json!({ "sub": user, "sts": status }))
+        sign(&self.secret, json!({ "iss": "shop", "sub": user, "sts": status }))
     }
 
     /// Asks for a ticket to Ada's inbox, with this header.
@@ -67,9 +72,9 @@ async fn a_rejected_token_opens_nothing_and_the_auth_url_is_not_asked() {
     let all = json!({ "subscribe": ["**"], "publish": ["**"], "admin": true });
 
     for (claims, name) in [
-        (json!({ "sub": "ada", "sts": "pending" }), "`sts`"),
-        (json!({ "sub": "ada", "client_id": "other", "repl": all }), "`client_id`"),
-        (json!({ "sub": "ada", "sts": "pending", "repl": "malformed" }), "`sts`"),
+        (json!({ "iss": "shop", "sub": "ada", "sts": "pending" }), "`sts`"),
+        (json!({ "iss": "shop", "sub": "ada", "client_id": "other", "repl": all }), "`client_id`"),
+        (json!({ "iss": "shop", "sub": "ada", "sts": "pending", "repl": "malformed" }), "`sts`"),
     ] {
         let token = sign(&site.secret, claims);
         let client = Client::with(None, Some(&token));
@@ -94,7 +99,7 @@ async fn a_rejected_token_opens_nothing_and_the_auth_url_is_not_asked() {
     site.ticket("cookie", "session=ada").await.expect(201);
     Client::new().get(url, "/sse?topic=public&wait=0s").await.expect(200);
 
-    let admin = Client::with(None, Some(&sign(&site.secret, json!({ "repl": all }))));
+    let admin = Client::with(None, Some(&sign(&site.secret, json!({ "iss": "shop", "repl": all }))));
     assert!(admin.get(url, "/metrics").await.text.contains(r#"tokens_refused_total{reason="rejected_claim"} 18"#));
 }
 
@@ -111,7 +116,8 @@ async fn a_node_without_the_rules_is_reported() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     cluster.add(&[&["--bootstrap", "--token-secret-file", &secret][..], &RULES].concat()).await;
-    cluster.join().await;
+    let peer = cluster.nodes[0].startup_info().peer.clone();
+    cluster.add(&["--join", &peer, "--token-secret-file", &secret]).await;
     cluster.nodes[0].wait_for_log("differ in `--token-reject-claim`").await;
 }
 

@@ -161,9 +161,9 @@ async fn the_revocation_command_rejects_a_whole_token_given_as_the_token_id() {
 }
 
 #[tokio::test]
-async fn a_revocation_ends_a_hub_stream_whose_token_never_expires() {
+async fn a_revocation_ends_a_hub_stream_whose_token_has_no_exp() {
     let cluster = cluster(1).await;
-    let token = sign(SECRETS[0], json!({ "sub": "ada", "exp": null, "iat": null }));
+    let token = sign(SECRETS[0], json!({ "sub": "ada", "exp": null }));
     let stream = cluster.open_stream(0, &format!("{PATH}?topic=a&repl=events"), &token).await;
     cluster.revoke_ada().await;
     assert_revoked(stream).await;

@@ -222,6 +222,9 @@ async fn the_query_string_of_a_failing_url_appears_in_no_log_finding_or_metric()
     for variable in ["REPL_TOKEN_JWKS_URL", "REPL_MERCURE_PUBLISHER_JWKS_URL"] {
         cluster.nodes[node].set_variable(variable, &url);
     }
+    for variable in ["REPL_TOKEN_ISSUER", "REPL_MERCURE_ISSUER", "REPL_TOKEN_REJECT_CLAIM"] {
+        cluster.nodes[node].set_variable(variable, "shop");
+    }
     cluster.nodes[node].start().await;
     cluster.nodes[node].wait_for_log("/keys?***: no valid response").await;
     let log = cluster.nodes[node].log();

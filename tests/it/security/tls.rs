@@ -187,7 +187,9 @@ async fn health_reports_a_node_that_can_no_longer_open_new_peer_connections() {
         cluster.add(&with_tls(&["--join", &peer], &issue(&ca, name))).await;
     }
     cluster.wait_for_voters(3).await;
+    // A write and a read open the connections that they use.
     cluster.client.ensure_topic(cluster.url(1), "orders").await;
+    cluster.client.get(cluster.url(1), "/topics/orders").await.expect(200);
 
     issue(&TestCa::new(), "second");
     cluster.nodes[1].signal(Signal::HUP);

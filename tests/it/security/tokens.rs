@@ -80,10 +80,11 @@ async fn the_jwks_is_refetched_on_an_unknown_key_id_and_on_sighup() {
     write_keys(directory.path(), "key");
     write_keys(directory.path(), "next");
     let (issuer, document) = start_issuer(jwks(directory.path(), "key")).await;
-    let mut node = Node::new(&directory.path().join("node"), &["--auto-create", "--token-jwks-url", &issuer]);
+    let arguments = ["--auto-create", "--token-jwks-url", &issuer, "--token-issuer=shop", "--token-reject-claim=none"];
+    let mut node = Node::new(&directory.path().join("node"), &arguments);
     let url = node.start().await.url;
-    let good = create(directory.path(), "--key-file key.pem --key-id key --publish a");
-    let next = create(directory.path(), "--key-file next.pem --key-id next --publish a");
+    let good = create(directory.path(), "--key-file key.pem --key-id key --issuer shop --publish a");
+    let next = create(directory.path(), "--key-file next.pem --key-id next --issuer shop --publish a");
     let client = Client::new();
     assert_eq!(publish(&client, &url, &good).await, 201);
 
@@ -122,7 +123,8 @@ async fn the_hub_takes_its_keys_from_an_issuer() {
     write_keys(directory.path(), "key");
     write_keys(directory.path(), "next");
     let (issuer, document) = start_issuer(jwks(directory.path(), "key")).await;
-    let arguments = ["--mercure-publisher-jwks-url", &issuer, "--mercure-subscriber-jwks-url", &issuer];
+    let arguments =
+        ["--mercure-publisher-jwks-url", &issuer, "--mercure-subscriber-jwks-url", &issuer, "--mercure-issuer=shop"];
     let mut node = Node::new(&directory.path().join("node"), &arguments);
     let hub = format!("{}/.well-known/mercure?topic=a", node.start().await.url);
     let client = Client::new();
@@ -396,7 +398,8 @@ fn tokens_are_created_and_verified_on_the_command_line() {
         {
             assert!(text.contains(line), "{line} in\n{text}");
         }
-        let verified = token(directory.path(), &format!("verify {created} {public} --token-issuer other"));
+        let verified =
+            token(directory.path(), &format!("verify {created} {public} --token-issuer other --token-audience a"));
         assert_eq!(verified.status.code(), Some(1));
         let text = String::from_utf8(verified.stderr).expect("UTF-8");
         assert!(text.contains(r#"`iss` is "i""#) && !text.contains(&created), "{text}");

@@ -29,7 +29,7 @@ async fn a_user_from_an_identity_provider_has_quotas_and_tickets_and_can_be_revo
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();
     let settings = ["--token-secret-file", &secret, "--auto-create", "--max-daily-topics-per-user", "1"];
-    let node = cluster.add(&[&settings[..], &TEMPLATES].concat()).await;
+    let node = cluster.add(&[&settings[..], &TEMPLATES, &["--token-reject-claim", "none"]].concat()).await;
     let url = cluster.url(node);
     let client_with = |claims| Client::with(None, Some(&sign(&secret, claims)));
     let ada = client_with(json!({ "sub": "ada", "o": { "id": ["a", "b"] } }));

@@ -108,7 +108,7 @@ impl Options {
             setup.flags.push(format!("--keep-alive={}s", self.keep_alive_seconds));
         }
         if self.proxy.is_some() {
-            setup.flags.push("--trusted-proxy=127.0.0.1".to_owned());
+            setup.flags.extend(["--trusted-proxy=127.0.0.1", "--insecure"].map(str::to_owned));
         }
         if self.scenario == Scenario::Overload {
             let places = users.div_ceil(2 * self.nodes);

@@ -22,6 +22,8 @@ const SINGLE_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct DiscoveryResponses {
     pub(super) new_nodes: BTreeMap<String, BootstrapPeer>,
+    /// The address of a new node that requires credentials.
+    pub(super) protected_node: Option<String>,
     pub(super) clusters: BTreeSet<[u8; 16]>,
     /// The addresses that new nodes, including this one, advertise, but that discovery has not called. They are tested
     /// to report a wrong `--advertise-peer`.
@@ -54,7 +56,7 @@ impl Bootstrap {
                 Some(Discovered::Member { cluster, starting: None }) => {
                     other = Some((address, Uuid::from_bytes(cluster)));
                 }
-                Some(Discovered::Member { .. } | Discovered::BootstrapPeer(_)) | None => {}
+                Some(Discovered::Member { .. } | Discovered::NewNode { .. }) | None => {}
             }
         }
         other
@@ -73,7 +75,7 @@ impl Bootstrap {
 
         let mut responses = DiscoveryResponses::default();
         for reply in replies.into_iter().flatten() {
-            if let Discovered::BootstrapPeer(BootstrapPeer { member, .. }) = &reply
+            if let Discovered::NewNode { peer: BootstrapPeer { member, .. }, .. } = &reply
                 && !addresses.contains_key(&member.peer)
             {
                 let origin = if *member == self.inner.member { AddressSource::Own } else { AddressSource::Advertised };
@@ -82,9 +84,12 @@ impl Bootstrap {
 
             match reply {
                 Discovered::Member { cluster, .. } => drop(responses.clusters.insert(cluster)),
-                Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
-                Discovered::BootstrapPeer(new_node) => {
+                Discovered::NewNode { peer: new_node, .. } if new_node.instance == self.inner.instance => {}
+                Discovered::NewNode { peer: new_node, requires_credentials } => {
                     let address = new_node.member.peer.clone();
+                    if requires_credentials {
+                        responses.protected_node = Some(address.clone());
+                    }
                     if responses.new_nodes.get(&address).is_some_and(|other| other.instance != new_node.instance) {
                         let text = "two nodes advertise this address: check their --advertise-peer";
                         self.log().record(&address, &JoinProblem::Misconfiguration(text.to_owned()));
@@ -105,7 +110,7 @@ impl Bootstrap {
     ) -> Option<Discovered> {
         let reply = self.send_discovery_request(peers, address, None, REPEATED_DISCOVERY_TIMEOUT).await;
         let problem = match &reply {
-            Ok(Discovered::BootstrapPeer(other)) => {
+            Ok(Discovered::NewNode { peer: other, .. }) => {
                 self.settings_conflict_with(other).map(JoinProblem::Misconfiguration)
             }
             Ok(Discovered::Member { .. }) => None,

@@ -45,7 +45,7 @@ use super::seeds::Seed;
 use super::wire::{BootstrapPeer, Discover, Discovered, Plan, StartingMember};
 use crate::consensus::call::AskError;
 use crate::consensus::{ClusterNode, Peers};
-use crate::node::{NodeError, NodeSettings};
+use crate::node::{NodeError, NodeSettings, Protection};
 use crate::rpc::Channel;
 use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
@@ -65,6 +65,7 @@ struct Inner {
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected_nodes: Option<usize>,
+    protection: Protection,
     /// Set once it is known that this node has started without a cluster.
     started_without_cluster: watch::Sender<bool>,
     /// Set once this node is known to belong to a cluster.
@@ -97,6 +98,7 @@ impl Bootstrap {
             member: settings.member.clone(),
             instance: *Uuid::new_v4().as_bytes(),
             expected_nodes: settings.expected,
+            protection: settings.protection,
             started_without_cluster: watch::Sender::new(false),
             identity: watch::Sender::default(),
             lacks_space: AtomicBool::default(),
@@ -174,13 +176,16 @@ impl Bootstrap {
                 }
             }
         }
-        self.inner.expected_nodes.map(|_| Discovered::BootstrapPeer(self.describe_self(&state)))
+        let requires_credentials = self.inner.protection == Protection::Credentials;
+        self.inner
+            .expected_nodes
+            .map(|_| Discovered::NewNode { peer: self.describe_self(&state), requires_credentials })
     }
 
     /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
     ///
     /// # Errors
-    /// The directory can't be read or written.
+    /// The directory can't be read or written, or only other nodes require credentials.
     pub(in crate::node) async fn run(
         &self,
         seeds: &[Seed],
@@ -198,6 +203,11 @@ impl Bootstrap {
         loop {
             let asked_at = Instant::now();
             let responses = self.run_discovery_round(seeds, peers).await;
+            if let Some(peer) = responses.protected_node.clone()
+                && self.inner.protection == Protection::Missing
+            {
+                return Err(NodeError::ProtectedCluster { peer });
+            }
             if let Some(plan) = self.resolve_promised_plan(&responses, asked_at) {
                 return Ok(Some(plan));
             }
@@ -307,7 +317,7 @@ impl Bootstrap {
         )
         .await;
         responses.into_iter().all(|response| match response {
-            Ok(Discovered::BootstrapPeer(new_node)) => new_node.plan.as_ref() == Some(plan),
+            Ok(Discovered::NewNode { peer: new_node, .. }) => new_node.plan.as_ref() == Some(plan),
             Ok(Discovered::Member { .. }) | Err(_) => false,
         })
     }
@@ -413,6 +423,7 @@ mod tests {
             member: member("b"),
             instance: [2; 16],
             expected_nodes: Some(3),
+            protection: Protection::Missing,
             started_without_cluster: watch::Sender::new(true),
             identity: watch::Sender::default(),
             lacks_space: AtomicBool::default(),
@@ -431,7 +442,7 @@ mod tests {
     fn promises(bootstrap: &Bootstrap, coordinator: &str, offer: &Plan) -> bool {
         let request = Discover { sender: new_node(coordinator, Some(offer)), offer: Some(offer.clone()) };
         match bootstrap.respond(&request) {
-            Some(Discovered::BootstrapPeer(response)) => response.plan.as_ref() == Some(offer),
+            Some(Discovered::NewNode { peer: response, .. }) => response.plan.as_ref() == Some(offer),
             Some(Discovered::Member { .. }) | None => false,
         }
     }

@@ -1,9 +1,11 @@
 //! A series of polls reuses a result that may not be cached.
 
+use std::time::Duration;
+
 use reqwest::Method;
 
 use super::Site;
-use crate::support::cluster::wait_until;
+use crate::support::cluster::{Parser, wait_until, within};
 
 const CONTINUED: &str = "wait=0s&poll=1000000000000.0.0";
 
@@ -18,6 +20,11 @@ impl Site {
         let before = self.calls();
         self.send(Method::HEAD, path, &[("cookie", cookie)]).await;
         self.calls() > before
+    }
+
+    async fn poll(&self, node: usize, cookie: &str, next: &str) -> reqwest::Response {
+        let url = format!("{}/sse?topic=user:ada&wait=50s&poll={next}", self.cluster.url(node));
+        self.cluster.client.request(Method::GET, &url).header("cookie", cookie).send().await.expect("a response")
     }
 
     async fn poll_until_reused(&self, path: &str, cookie: &str) {
@@ -60,4 +67,35 @@ async fn polls_stop_reusing_an_auth_result_after_a_revocation_or_a_sign_out() {
     site.poll_until_reused(&poll, "second=ada").await;
     site.send(Method::POST, "/revocations", &[("x-api-key", "root")]).await.expect(204);
     assert!(site.causes_call(&poll, "second=ada").await);
+}
+
+/// The application replaces its cookie in every response, and a load balancer alternates between two nodes.
+#[tokio::test]
+async fn a_poll_that_sets_a_cookie_ends_at_once_and_the_next_one_waits_without_a_call() {
+    let mut site = Site::start().await;
+    let peer = site.cluster.nodes[0].startup_info().peer.clone();
+    site.cluster.add(&["--join", &peer]).await;
+
+    let mut cookie = "session=ada";
+    let mut next = "1000000000000.0.0".to_owned();
+    for (calls, set_cookie) in (1..).zip(["session=1=ada; Path=/", "session=2=ada; Path=/"]) {
+        site.application.lock().headers = vec![("set-cookie", set_cookie), ("cache-control", "no-store")];
+
+        let renewing = site.poll(0, cookie, &next).await;
+        assert_eq!(renewing.headers()["set-cookie"], set_cookie);
+        next = within(Duration::from_secs(40), "the poll ends before its wait of 50 s", next_poll(renewing)).await;
+        cookie = set_cookie.split(';').next().expect("a pair");
+
+        let waiting = site.poll(1, cookie, &next).await;
+        assert_eq!((waiting.headers().get("set-cookie"), site.calls()), (None, calls));
+        site.send(Method::POST, "/topics/user:ada", &[("x-api-key", "ada")]).await.expect(201);
+        site.application.lock().requests.truncate(calls);
+        next = next_poll(waiting).await;
+    }
+}
+
+/// Reads a poll to its end, and returns its `next`.
+async fn next_poll(response: reqwest::Response) -> String {
+    let events = Parser::default().feed(&response.bytes().await.expect("a body"));
+    events.last().expect("an event").json()["next"].as_str().expect("a complete poll").to_owned()
 }

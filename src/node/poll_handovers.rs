@@ -1,0 +1,51 @@
+//! Keeps what a poll hands over to its client's next poll, which may reach another node. The contents are opaque here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use crate::domain::NodeId;
+use crate::rpc::Channel;
+
+/// Most handovers are taken within a round trip, so the limit matters only for abandoned ones.
+const HANDOVERS_MAX: usize = 4_096;
+
+const TAKE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks a node for the handover of a series of polls, which it then forgets.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TakeHandover {
+    series: u64,
+}
+
+/// Two generations of handovers by series. The older one is dropped when the newer one is full.
+#[derive(Debug, Default)]
+pub(super) struct PollHandovers(Mutex<[BTreeMap<u64, String>; 2]>);
+
+impl Node {
+    pub(crate) fn keep_poll_handover(&self, series: u64, handover: String) {
+        let [newer, older] = &mut *self.inner.poll_handovers.0.lock();
+        if newer.len() >= HANDOVERS_MAX / 2 {
+            *older = std::mem::take(newer);
+        }
+        newer.insert(series, handover);
+    }
+
+    /// Takes a handover from the node that has kept it.
+    pub(crate) async fn take_poll_handover(&self, keeper: NodeId, series: u64) -> Option<String> {
+        let consensus = &self.inner.consensus;
+        let call = TakeHandover { series };
+        if keeper == consensus.node() {
+            return self.take_local_poll_handover(&call);
+        }
+        let peer = consensus.peers().connect(&consensus.member_address(keeper)?, Some(keeper), Channel::Status);
+        peer.ask(&call, TAKE_TIMEOUT).await.ok()?
+    }
+
+    pub(crate) fn take_local_poll_handover(&self, TakeHandover { series }: &TakeHandover) -> Option<String> {
+        self.inner.poll_handovers.0.lock().iter_mut().find_map(|generation| generation.remove(series))
+    }
+}
