@@ -45,8 +45,8 @@ pub(crate) struct WebhookStatus {
     /// help. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) receiver_accepts_other_messages: bool,
-    /// Whether the receiver has failed for so long that the webhook no longer buffers messages that their topics have
-    /// evicted. This field isn't sent to other nodes.
+    /// Whether the receiver has failed for so long that neither the outbox nor a stopping leader waits for
+    /// it. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) is_down: bool,
     /// The status of the last response or the error, and its time.

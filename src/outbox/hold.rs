@@ -6,7 +6,8 @@
 //!    don't wait for this reason while webhook requests fail. Nor do they wait for a topic that retains too few
 //!    messages to fill a request, since that would slow the outbox down to a few rows per request.
 //! 2. **The message is not read.** The webhook reads far ahead of its receiver, so this wait is short unless its queue
-//!    is full. A message that remains only in that queue is lost in an unplanned leader change.
+//!    is full. Rows don't wait for the full queue of a receiver that is down. A message that remains only in that queue
+//!    is lost in an unplanned leader change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -171,7 +172,7 @@ impl WebhookBackpressure {
     /// Counts the leading items that need not wait for the webhook to read earlier messages.
     fn items_within_read(&mut self, node: &Node, items: &[BatchItem], reading: Reading) -> usize {
         self.live_up_to = self.live_up_to.max(take_last_position(node, &mut self.live_topics));
-        if self.is_budget_spent(Wait::Read) {
+        if self.is_budget_spent(Wait::Read) || (reading.is_overloaded && node.webhook().status().is_down) {
             return items.len();
         }
         if reading.position < self.live_up_to {

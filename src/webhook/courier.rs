@@ -49,7 +49,7 @@ impl<'a> Courier<'a> {
             let is_down = failing_since.get_or_insert_with(Instant::now).elapsed() >= DOWN_AFTER;
             if is_down {
                 webhook.update(|status| status.is_down = true);
-                self.intake.remove_lost(true);
+                self.intake.reopen_if_full();
             }
 
             let receiver_accepts_other_messages =
@@ -64,7 +64,7 @@ impl<'a> Courier<'a> {
             {
                 self.intake.queue.skip();
             }
-            self.intake.remove_lost(false);
+            self.intake.remove_lost();
         }
     }
 

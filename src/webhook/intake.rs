@@ -99,20 +99,19 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Replaces queued messages that were deleted or have expired with gaps. If the receiver `is_down`, this also
-    /// applies to messages that newer ones have evicted.
-    pub(super) fn remove_lost(&mut self, is_down: bool) {
-        if is_down && self.is_full() {
-            // Reading has paused because the queue is full, so topics may be evicting unread messages. Replace the
-            // stream: the new one only opens when reading resumes, and reports all that was lost until then as one gap.
+    /// Call this while the receiver is down. If the queue is full, reading has paused, so topics may be evicting unread
+    /// messages. The new stream only opens when reading resumes, and reports all that was lost until then as one gap.
+    pub(super) fn reopen_if_full(&mut self) {
+        if self.is_full() {
             self.chunks = events::after(self.node, self.selection, self.read_up_to);
             self.is_caught_up = false;
         }
+    }
 
+    /// Replaces queued messages that were deleted or have expired with gaps. Those that newer ones have evicted stay.
+    pub(super) fn remove_lost(&mut self) {
         self.queue.remove_lost(|message, position| match self.node.message_loss_reason(&message.topic, position)? {
-            Missed::Evicted { .. }
-                if !is_down && self.node.was_evicted_by_newer_messages(&message.topic, message.created_at) =>
-            {
+            Missed::Evicted { .. } if self.node.was_evicted_by_newer_messages(&message.topic, message.created_at) => {
                 None
             }
             Missed::Evicted { .. } => Some(Reason::Retention),

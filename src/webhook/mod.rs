@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - Requests are sent one at a time, in log order. Each message is either acknowledged or covered by a gap.
-//! - A retry leaves out the messages that have been deleted or have expired in the meantime.
+//! - A retry leaves out the messages that have been deleted or have expired in the meantime, but keeps those
+//!   that newer ones have pushed out of their topics.
 //! - Reading continues while a request is in flight or failing, until the queue is full. The outbox only observes this
 //!   [progress](Reading).
 //! - The saved position is never ahead of what was acknowledged.

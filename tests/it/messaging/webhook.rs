@@ -116,6 +116,22 @@ async fn a_retry_after_a_failure_includes_messages_evicted_by_count_but_not_expi
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_receiver_that_is_down_later_gets_the_messages_that_their_topic_has_evicted() {
+    let receiver = Receiver::start().await;
+    let cluster = receiver.cluster(1).await;
+    cluster.client.ensure_topic_with_retention(cluster.url(0), "orders:0", 1).await;
+    receiver.answer_with(|_| 502);
+    publish(&cluster, 0, [0, 3, 6].into_iter()).await;
+
+    // Only a receiver that counts as down is probed with an empty batch.
+    receiver.wait_until_refused(|body| *body == json!({ "messages": [] })).await;
+    publish(&cluster, 0, [9, 12].into_iter()).await;
+    receiver.answer_with(|_| 204);
+    assert_eq!(receiver.wait_for(12).await, [0, 3, 6, 9, 12]);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_receiver_gets_a_gap_for_a_topic_that_was_deleted_while_its_messages_waited() {
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;

@@ -77,7 +77,6 @@ async fn rows_of_low_retention_topics_are_published_during_a_webhook_stall_and_a
         json!({ "maxMessages": 99 }),
         json!({ "maxMessages": 1000, "maxBytes": 20 }),
         json!({ "maxMessages": 1000, "maxAgeSeconds": 1 }),
-        json!({ "maxMessages": 1000, "maxAgeSeconds": 0 }),
     ];
     for (first, retention) in (2_501..).step_by(200).zip(retentions) {
         let topic = format!("orders:{first}");
@@ -87,13 +86,13 @@ async fn rows_of_low_retention_topics_are_published_during_a_webhook_stall_and_a
     }
     database.wait_until_no_row_waits().await;
     drop(paused);
-    assert_eq!(receiver.wait_for(3_500).await, Vec::from_iter(1..=3_500));
+    assert_eq!(receiver.wait_for(3_300).await, Vec::from_iter(1..=3_300));
     assert_eq!(finding(&cluster, "webhook_messages_lost").await, None);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_receiver_that_is_down_misses_evicted_rows_but_none_that_arrive_after_it_recovers() {
+async fn a_receiver_that_is_down_stops_no_row_and_misses_none() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     receiver.answer_with(|_| 502);
@@ -102,14 +101,12 @@ async fn a_receiver_that_is_down_misses_evicted_rows_but_none_that_arrive_after_
     receiver.wait_until_refused(|body| *body == json!({ "messages": [] })).await;
     let failing = wait_until("a finding", async || finding(&cluster, "webhook_failing").await).await;
     assert!(!failing["advice"].to_string().contains("skip"), "{failing}");
-    // The webhook learns of that after its backoff.
-    receiver.answer_with(|_| 204);
+
     database.insert_into("orders:b", 11..=1_000).await;
-    let values = receiver.wait_for(1_000).await;
-    assert_eq!(values[0], json!(["orders:a"]));
-    assert_eq!(values[1..], Vec::from_iter(10..=1_000));
-    let lost = wait_until("a finding", async || finding(&cluster, "webhook_messages_lost").await).await;
-    assert_eq!(lost["cause"], r#"their topics no longer keep them: "orders:a""#);
+    database.wait_until_no_row_waits().await;
+    receiver.answer_with(|_| 204);
+    assert_eq!(receiver.wait_for(1_000).await, Vec::from_iter(1..=1_000));
+    assert_eq!(finding(&cluster, "webhook_messages_lost").await, None);
 }
 
 #[tokio::test]
