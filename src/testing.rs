@@ -11,7 +11,7 @@ pub use crate::text::Input;
 pub use crate::tls::MutualTls;
 
 /// The program's exit codes, and what each means.
-pub const EXIT_CODES: [(u8, &str); 8] = crate::cli::EXIT_CODES;
+pub const EXIT_CODES: &[(u8, &str)] = crate::cli::EXIT_CODES;
 
 /// Parses a duration as a setting does.
 pub fn duration(text: &str) -> Option<Duration> {

@@ -20,11 +20,12 @@ pub(super) const NOT_FOUND: u8 = 5;
 pub(super) const NOT_ALLOWED: u8 = 6;
 pub(super) const TIMED_OUT: u8 = 7;
 pub(super) const GAP: u8 = 8;
+pub(super) const INCOMPLETE_BACKUP: u8 = 9;
 
 /// `repl check` can't determine the state. It also uses this code in place of [`USAGE_ERROR`].
 pub(super) const UNKNOWN: u8 = 3;
 
-pub(crate) const EXIT_CODES: [(u8, &str); 8] = [
+pub(crate) const EXIT_CODES: &[(u8, &str)] = &[
     (DONE, "success, or a graceful shutdown"),
     (FAILED, "failure"),
     (USAGE_ERROR, "invalid command line, environment variable, file or input"),
@@ -33,10 +34,9 @@ pub(crate) const EXIT_CODES: [(u8, &str); 8] = [
     (NOT_FOUND, "the topic doesn't exist, or the token gives no access to it"),
     (NOT_ALLOWED, "the token is missing or invalid, or doesn't allow the operation"),
     (TIMED_OUT, "timeout"),
+    (GAP, "messages are missing"),
+    (INCOMPLETE_BACKUP, "the backup was saved, but may lack acknowledged messages"),
 ];
-
-/// Codes that occur only with an option. They can't be added to [`EXIT_CODES`], whose length is part of its public type.
-const OPTIONAL_CODES: [(u8, &str); 1] = [(GAP, "messages are missing (with --exit-at-gap)")];
 
 /// Invalid options or input.
 #[derive(Debug, Error)]
@@ -53,7 +53,7 @@ impl UsageError {
 pub(super) fn help(codes: &[u8]) -> String {
     let applies = |code: u8| code <= USAGE_ERROR || codes.contains(&code);
     let mut text = "Exit codes:".to_owned();
-    for (code, meaning) in EXIT_CODES.iter().chain(&OPTIONAL_CODES).filter(|(code, _)| applies(*code)) {
+    for (code, meaning) in EXIT_CODES.iter().filter(|(code, _)| applies(*code)) {
         let _ = write!(text, "\n  {code}  {meaning}");
     }
     text
@@ -82,6 +82,7 @@ pub(super) fn is_usage_error(error: &anyhow::Error) -> bool {
                 | RunError::Secret(_)
                 | RunError::Origin(_)
                 | RunError::OtherCluster(_)
+                | RunError::Unprotected(_)
                 | RunError::Outbox(_)
                 | RunError::Webhook(_)
         )

@@ -80,9 +80,10 @@ class Command:
         check_preserved(state.image, self.preserved)
         write_image(state.image, DISK)
         is_done = any(promises.is_done for promises in state.promises)
+        has_read_backup = any(promises.has_read_backup for promises in state.promises)
 
-        # Until the command has changed something, the node can't know of it.
-        if is_done or has_changed(data_files(self.before), data_files(state.image)):
+        # Until the command has read a backup or changed something, the node needn't know of it.
+        if is_done or has_read_backup or has_changed(data_files(self.before), data_files(state.image)):
             with Node(DATA) as node:
                 if is_done or not node.refuses_to_start():
                     return check_serves(node, state.promises)

@@ -29,6 +29,8 @@ class Promises:
     term: int = 0
     # The last entry of the log that holds an acknowledged message.
     log_index: int = 0
+    # Whether a restore has begun to read its backup.
+    has_read_backup: bool = False
     # Whether the scenario has ended. For a command, that means that it has reported its success.
     is_done: bool = False
 
@@ -108,7 +110,7 @@ def record_node(recording, *arguments, includes_stop=False, fault=None):
 
 def record_command(recording, *arguments, input=b"", fault=None):
     write_image(recording.disk.image(), DISK)
-    run_command(*arguments, prefix=strace.command(TRACE, fault), input=input)
+    run_command(*arguments, prefix=strace.command(TRACE, fault, ["read", "pread64"]), input=input)
     read_trace(recording, {}, {})
     recording.events.append(replace(recording.promises, is_done=True))
 
@@ -137,6 +139,9 @@ def find_promises(calls, on_request, on_response):
     """Yields lines of the trace, each with the promises that change there. A message counts once its call begins."""
     vote_requests = set()
     for call in calls:
+        if call.name in ("read", "pread64") and is_backup(call.arguments[0]):
+            yield call.began, {"has_read_backup": True}
+
         socket = re.search(r"<TCP:\[.*:(\d+)\]>", call.arguments[0])
         if not socket:
             continue
@@ -152,3 +157,9 @@ def find_promises(calls, on_request, on_response):
             responses = (f for f in RESPONSE.finditer(call.data()) if (socket[0], f["id"]) in vote_requests)
             for frame in [*VOTE_REQUEST.finditer(call.data()), *responses]:
                 yield call.began, {"term": ord(frame["term"])}
+
+
+def is_backup(argument):
+    """A restore reads its backup from a file or from standard input."""
+    number, path = strace.descriptor(argument)
+    return number == "0" or path.endswith(".backup")

@@ -53,12 +53,12 @@ class Call:
         return b"".join(map(decode, re.findall(r'"([^"]*)"', ",".join(self.arguments))))[: self.result]
 
 
-def command(trace, fault=None):
+def command(trace, fault=None, more_calls=()):
     """The words that precede a traced command. `fault` makes calls fail, in the syntax of strace's `--inject`."""
     options = ["--follow-forks", "--seccomp-bpf", "-yy", "-xx", "--string-limit=16777216", "--signal=none"]
     if fault:
         options.append(f"--inject={fault}")
-    return ["strace", *options, f"--trace={','.join(CALLS)}", f"--output={trace}"]
+    return ["strace", *options, f"--trace={','.join([*CALLS, *more_calls])}", f"--output={trace}"]
 
 
 def parse(trace):

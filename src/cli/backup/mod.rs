@@ -24,12 +24,12 @@ use super::start_hint::start_command;
 use super::{EnvVars, command, exit, ownership, report};
 use crate::config::Config;
 use crate::platform::Pacer;
-use crate::server::{self, BackupOrigin, BackupSummary};
+use crate::server::{self, BackupOrigin, BackupSummary, UnfinishedCommand};
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
 clients during a backup, and needs no extra disk space. Before saving, the node catches up with the leader. If there \
-is no leader, the node saves the data that it has, which may be out of date, and the command prints a warning.
+is no leader, the node saves the data that it has, which may be out of date, and the command exits with code 9.
 
 Restoring a backup creates a new cluster, with a new id and a single node that other nodes can join. Clients that \
 resume with a cursor of the old cluster are told that messages may be missing (a `repl.gap` event).";
@@ -41,7 +41,7 @@ pub(super) fn command() -> Command {
         Arg::new("file").value_name("FILE").help(help).required(true).value_parser(value_parser!(PathBuf))
     };
     command_group("backup", "Save, check and restore the data of a cluster")
-        .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
+        .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE, exit::INCOMPLETE_BACKUP])))
         .subcommand(
             Command::new("save")
                 .about("Save the data of the running node that uses --data-dir")
@@ -79,7 +79,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
 
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
-    let done = |document: Value, text| output::choose(matches, &document, || text).into();
+    let done = |document: Value, text| CommandOutput::from(output::choose(matches, &document, || text));
     let path = file.display();
 
     match name {
@@ -92,7 +92,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             let report = admin()?.download_backup(out, &progress)?;
             drop(progress);
             warn_of(report);
-            Ok(String::new().into())
+            Ok(CommandOutput { text: String::new(), code: exit_code(report) })
         }
         // Saving renames a new file over the path, which would destroy a device such as /dev/null.
         "save" if file.exists() && !file.is_file() => {
@@ -107,13 +107,28 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             let if_newer = if matches.get_flag("force-stale") { IfNewer::Replace } else { IfNewer::Keep };
             let (backup, kept_warning) =
                 save(&admin()?, file, if_newer).with_context(|| format!("can't write {path}"))?;
-            Ok(done(saved_document(&backup, kept_warning.as_deref()), format!("saved {}\n", describe(&backup.summary))))
+            let saved = done(
+                saved_document(&backup, kept_warning.as_deref()),
+                format!("saved {}\n", describe(&backup.summary)),
+            );
+            Ok(CommandOutput { code: exit_code(backup.report), ..saved })
         }
         "restore" => {
             let progress = Progress::start("restoring");
-            let summary = restore(file, &config.data_dir)?;
+            let restored = restore(file, &config.data_dir);
             drop(progress);
-            ownership::hand_back("backup", &config.data_dir);
+
+            let is_unfinished = UnfinishedCommand::at(&config.data_dir) == Some(UnfinishedCommand::Restore);
+            if restored.is_ok() || is_unfinished {
+                ownership::hand_back("backup", &config.data_dir);
+            }
+            if is_unfinished {
+                report::notice(
+                    "backup",
+                    "the node doesn't start until a restore has succeeded, or its directory is emptied",
+                );
+            }
+            let summary = restored?;
             let text = format!(
                 "restored {}\nNow start the node. It is the first one of a new cluster; others join it with empty data \
                  directories.\n\n  {}\n",
@@ -195,6 +210,10 @@ fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBac
 fn sync_parent(file: &Path) -> io::Result<()> {
     let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     File::open(directory)?.sync_all()
+}
+
+fn exit_code(BackupReport { missing_messages, is_recent }: BackupReport) -> u8 {
+    if is_recent && missing_messages == 0 { exit::DONE } else { exit::INCOMPLETE_BACKUP }
 }
 
 fn warn_of(BackupReport { missing_messages, is_recent }: BackupReport) {

@@ -109,7 +109,7 @@ async fn a_backup_waits_until_its_node_has_caught_up_and_shows_that_on_a_termina
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_lagging_node_refuses_a_backup_but_saves_one_with_a_warning_if_it_reaches_no_leader() {
+async fn a_lagging_node_refuses_a_backup_but_saves_one_and_exits_with_9_if_it_reaches_no_leader() {
     let (mut cluster, _proxy) = with_node_behind(&[]).await;
     let (good, text) = save_backup(&cluster, 0).await;
     assert!(!text.contains("out of date"), "{text}");
@@ -123,18 +123,18 @@ async fn a_lagging_node_refuses_a_backup_but_saves_one_with_a_warning_if_it_reac
     let save = async |args: &[&str]| cluster.nodes[1].run(&[&["backup", "save"], args].concat()).await;
     let args = [&[new.as_str(), "--output", "json"][..], &[&good, "--force"], &[&replaced, "--force-stale"]];
     let (saved, refused, forced) = tokio::join!(save(args[0]), save(args[1]), save(args[2]));
-    for ((code, text), expected) in [(&saved, 0), (&refused, 1), (&forced, 0)] {
+    for ((code, text), expected) in [(&saved, 9), (&refused, 1), (&forced, 9)] {
         assert!(*code == Some(expected) && text.contains("repl backup: the node reaches no leader"), "{text}");
     }
     assert!(saved.1.contains(r#""warning":"the node reaches no leader"#) && contains(&new, "her address"), "{saved:?}");
     assert!(refused.1.contains("--force-stale") && contains(&good, "the last order"), "{refused:?}");
     assert!(contains(&replaced, "her address"));
     let (code, text) = save(&[&new, "--force"]).await;
-    assert_eq!(code, Some(0), "this file is not newer: {text}");
+    assert_eq!(code, Some(9), "this file is not newer: {text}");
 }
 
 #[tokio::test]
-async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
+async fn an_invalid_backup_is_refused() {
     let cluster = Cluster::of(1).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
@@ -171,7 +171,6 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
             let (code, text) = repl(&args, &target);
             assert!(code == Some(1) && text.contains(why), "{why}: {text}");
         }
-        assert!(!target.exists(), "{why}");
     };
     refused(b"#!/bin/sh\necho hello, this is something else\n", "its file format is not recognized");
     refused(b"", "it is incomplete");
@@ -183,6 +182,7 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     refused(&[&intact[..], b"x"].concat(), "data after its end");
 
     fs::write(&file, &intact).expect("written");
+    fs::remove_dir_all(&target).expect("removed");
     fs::create_dir(&target).expect("created");
     fs::write(target.join("thesis.txt"), "chapter one").expect("written");
     let (code, text) = repl(&["backup", "restore", path], &target);
@@ -256,11 +256,35 @@ async fn the_marker_of_a_command_that_was_finished_in_another_way_does_not_stop_
 }
 
 #[tokio::test]
-async fn a_new_node_can_use_a_directory_after_a_pipe_has_given_no_backup() {
+async fn after_a_failed_restore_a_node_starts_only_once_a_restore_has_succeeded() {
+    let mut cluster = Cluster::with(1, &["--auto-create"]).await;
+    let orders = cluster.client.publish_all(cluster.url(0), "orders", 0..3).await;
+    let (backup, _) = save_backup(&cluster, 0).await;
+    let truncated = cluster.path("truncated");
+    fs::write(&truncated, &fs::read(&backup).expect("read")[..100]).expect("written");
+    let node = &mut cluster.nodes[0];
+    node.kill();
+
+    for source in [truncated.to_str().expect("UTF-8"), "-"] {
+        node.wipe();
+        let (code, text) = node.run(&["backup", "restore", source]).await;
+        assert!(code == Some(1) && text.contains("not a complete backup") && text.contains("doesn't start"), "{text}");
+        let (code, text) = node.start_expecting_exit().await;
+        assert!(code == Some(1) && text.contains("has not finished"), "{text}");
+    }
+
+    assert_eq!(node.run(&["backup", "restore", backup.to_str().expect("UTF-8")]).await.0, Some(0));
+    node.start().await;
+    let restored = cluster.client.messages(cluster.url(0), "orders").await.expect("a topic");
+    assert_eq!(without_epoch(&restored), without_epoch(&orders));
+}
+
+#[tokio::test]
+async fn a_new_node_can_use_a_directory_after_a_restore_from_a_mistyped_name() {
     let mut cluster = Cluster::without_nodes(&[]);
     let node = cluster.prepare(&[]);
-    let (code, text) = cluster.nodes[node].run(&["backup", "restore", "-"]).await;
-    assert!(code == Some(1) && text.contains("it is incomplete"), "{text}");
+    let (code, text) = cluster.nodes[node].run(&["backup", "restore", "no-such.backup"]).await;
+    assert!(code == Some(1) && text.contains("can't read no-such.backup"), "{text}");
     assert!(cluster.nodes[node].try_start().await, "{}", cluster.nodes[node].log());
 }
 

@@ -9,6 +9,9 @@ use super::topics::{self, Topics};
 use super::violation::Violation;
 use crate::support::cluster::{Client, Node, Subscriber, Subscription, wait_until};
 
+/// The exit code of a backup that may be out of date, which another fault of the same phase can cause.
+const SAVED_WITHOUT_LEADER: i32 = 9;
+
 /// A `repl backup save -` command that writes into a pipe that nobody reads. Dropping it ends the command.
 pub(super) struct StalledBackup(Child);
 
@@ -52,7 +55,7 @@ pub(super) async fn restore(testbed: &Testbed, topics: &Topics, stored: &StoredS
 /// Runs a backup command. If it fails, reports a violation and returns `None`.
 async fn run(testbed: &Testbed, node: &Node, args: &[&str]) -> Option<()> {
     let (code, text) = node.run(args).await;
-    if code != Some(0) {
+    if !matches!(code, Some(0 | SAVED_WITHOUT_LEADER)) {
         testbed.recorder.report(Violation::BadBackup(format!("{}: {text}", args[1])));
         return None;
     }

@@ -167,8 +167,7 @@ fn the_commands_page_is_up_to_date() {
     for (code, meaning) in EXIT_CODES {
         let _ = writeln!(text, "| {code} | {meaning} |");
     }
-    text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n\
-             [`repl sub --exit-at-gap`](#repl-sub) exits with code 8 if messages are missing.\n";
+    text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n";
 
     let remote = option_groups("topic list", &["Server:"]);
     let local = option_groups("cluster status", &["Data:", "Running:"]);

@@ -12,7 +12,7 @@ pub(crate) const RECOVER: [&str; 2] = ["recover", "--force-new-cluster"];
 pub(crate) async fn save_backup(cluster: &Cluster, node: usize) -> (PathBuf, String) {
     let file = cluster.path(&format!("backup-{}", fastrand::u64(..)));
     let (code, text) = cluster.nodes[node].run(&["backup", "save", file.to_str().expect("UTF-8")]).await;
-    assert_eq!(code, Some(0), "{text}");
+    assert_eq!(code, Some(if text.contains("this backup lacks") { 9 } else { 0 }), "{text}");
     (file, text)
 }
 
