@@ -1,4 +1,4 @@
-//! `repl sub --cursor-file`: the cursor up to which everything was printed, kept for the next run.
+//! `repl sub --cursor-file`: the cursor up to which the reader has taken everything, kept for the next run.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -7,11 +7,14 @@ use std::time::Duration;
 use std::{process, thread};
 
 use anyhow::{Context, anyhow, ensure};
+use futures_util::FutureExt;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::lines::until_reader_exits;
+use super::printed::{Printed, wait_until_taken};
 use crate::cli::exit::UsageError;
 use crate::domain::Cursor;
 use crate::text;
@@ -19,15 +22,16 @@ use crate::text;
 /// The pause after a write, so that a burst of messages shares an fsync.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long to wait after SIGINT or SIGTERM for the current message to be printed. Printing can block forever if nobody
-/// reads standard output.
+/// How long to wait after SIGINT or SIGTERM for the reader to take what was printed, which it may never do.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct CursorFile {
     /// The absolute path. Symbolic links are resolved, since saving by rename would otherwise replace the link itself.
     path: PathBuf,
-    cursor: watch::Sender<Option<String>>,
+    /// The cursor that the file had when it was opened.
+    cursor: Option<String>,
+    printed: watch::Sender<Printed>,
 }
 
 impl CursorFile {
@@ -42,23 +46,23 @@ impl CursorFile {
             // Fail now if the cursor can't be saved. After a later failure, the next run would print messages again.
             let temporary = temporary(&path);
             File::create(&temporary).and_then(|_| fs::remove_file(&temporary)).context("can't write to its folder")?;
-            Ok(Self { path, cursor: watch::Sender::new(cursor) })
+            Ok(Self { path, cursor, printed: watch::Sender::default() })
         };
         open().with_context(|| UsageError::new(format!("can't use the cursor file {}", path.display())))
     }
 
     pub(super) fn cursor(&self) -> Option<String> {
-        self.cursor.borrow().clone()
+        self.cursor.clone()
     }
 
-    /// Records that everything up to this cursor has been printed.
-    pub(super) fn advance(&self, cursor: String) {
-        self.cursor.send_replace(Some(cursor));
+    /// See [`Printed::record`].
+    pub(super) fn advance(&self, bytes: usize, cursor: Option<String>) {
+        self.printed.send_modify(|printed| printed.record(bytes, cursor));
     }
 
-    /// Keeps the file up to date until `printing` ends. SIGINT and SIGTERM end the process after a last write, with the
-    /// exit code that shells expect (128 + signal). A separate thread writes the file and handles the signals, since
-    /// printing may block the current thread.
+    /// Keeps the file up to date until `printing` has ended, and the reader has taken the output or has exited. SIGINT
+    /// and SIGTERM end the process after a last write, with the exit code that shells expect (128 + signal). A separate
+    /// thread writes the file and handles the signals, since printing may block the current thread.
     pub(super) async fn keep_during(&self, printing: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let signals = {
@@ -68,7 +72,7 @@ impl CursorFile {
 
         let (stop, stopped) = oneshot::channel();
         let (finish, finished) = oneshot::channel();
-        let writer = Writer { path: self.path.clone(), cursor: self.cursor.subscribe(), written: self.cursor() };
+        let writer = Writer { path: self.path.clone(), printed: self.printed.clone(), written: self.cursor() };
         let writing = thread::spawn(move || runtime.block_on(writer.run(signals?, stop, finished)));
 
         let printed = tokio::select! {
@@ -77,6 +81,7 @@ impl CursorFile {
             printed = printing => printed,
         };
 
+        let _ = until_reader_exits(wait_until_taken().map(Ok)).await;
         drop(finish);
         let written = writing.join().map_err(|_| anyhow!("the writer of the cursor file has panicked"))?;
         written.with_context(|| format!("can't write the cursor file {}", self.path.display()))?;
@@ -86,7 +91,7 @@ impl CursorFile {
 
 struct Writer {
     path: PathBuf,
-    cursor: watch::Receiver<Option<String>>,
+    printed: watch::Sender<Printed>,
     /// The cursor that is currently in the file.
     written: Option<String>,
 }
@@ -100,11 +105,12 @@ impl Writer {
         stop: oneshot::Sender<()>,
         mut finished: oneshot::Receiver<()>,
     ) -> io::Result<()> {
+        let mut printed = self.printed.subscribe();
         let mut next_write = Instant::now();
         let signal = loop {
             let changed = async {
                 sleep_until(next_write).await;
-                self.cursor.changed().await
+                printed.wait_for(Printed::has_cursor).await.map(drop)
             };
             tokio::select! {
                 Ok(()) = changed => self.write()?,
@@ -124,7 +130,9 @@ impl Writer {
     /// Replaces the file atomically. Without the fsyncs, a power cut could leave it empty or missing, and the next run would
     /// skip messages.
     fn write(&mut self) -> io::Result<()> {
-        let Some(cursor) = self.cursor.borrow_and_update().clone() else { return Ok(()) };
+        let mut taken = None;
+        self.printed.send_modify(|printed| taken = printed.pop_taken());
+        let Some(cursor) = taken else { return Ok(()) };
         if self.written.as_ref() == Some(&cursor) {
             return Ok(());
         }

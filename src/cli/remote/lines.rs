@@ -11,11 +11,13 @@ use crate::cli::escape;
 use crate::cli::report::notice;
 use crate::client::ClientError;
 
-/// Prints a line, and flushes it.
-pub(super) fn print(line: &str) -> io::Result<()> {
+/// Prints a line, and flushes it. Returns its size in bytes.
+pub(super) fn print(line: &str) -> io::Result<usize> {
+    let line = escape::for_stdout(line);
     let mut out = io::stdout().lock();
-    writeln!(out, "{}", escape::for_stdout(line))?;
-    out.flush()
+    writeln!(out, "{line}")?;
+    out.flush()?;
+    Ok(line.len() + 1)
 }
 
 /// Separates the columns of a line: spaces on a terminal, else a tab for programs.

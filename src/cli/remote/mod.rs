@@ -4,11 +4,13 @@
 mod answer;
 mod check;
 mod cursor_file;
+mod gaps;
 mod input;
 mod invalid;
 mod lines;
 mod policy;
 mod presence;
+mod printed;
 mod publish;
 mod read_ahead;
 mod revocation;

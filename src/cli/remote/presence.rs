@@ -118,7 +118,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
                     // An event that can't be parsed is ignored, since a newer node may send new kinds.
                     event.map(|event| known.update(event)).unwrap_or_default()
                 };
-                lines.iter().try_for_each(|line| print(line))?;
+                lines.iter().try_for_each(|line| print(line).map(drop))?;
 
                 // After a reconnect, the stream resumes from the version of the list that is already known.
                 if known.members.is_some()

@@ -238,7 +238,7 @@ async fn publish_all(
         if is_json(matches) {
             stored
                 .iter()
-                .try_for_each(|message| super::lines::print(&message.to_string()))
+                .try_for_each(|message| super::lines::print(&message.to_string()).map(drop))
                 .context("can't write the output")?;
         }
     }

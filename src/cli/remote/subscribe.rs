@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::TimedOut;
 use super::cursor_file::CursorFile;
+use super::gaps::Gaps;
 use super::lines::{ConnectionNotice, print, until_reader_exits};
-use super::{Gap, TimedOut};
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::output::is_json;
 use crate::cli::report::notice;
@@ -28,16 +30,19 @@ Examples:
   repl sub --match 'orders:**' --tail 10  # start with the last ten of each topic
   repl sub hello -n 1 --timeout 10s       # wait for one message
   repl sub hello --from earliest --exit-at-ready --output json >hello.jsonl
-  repl sub jobs --cursor-file jobs.cursor --exit-at-gap >>jobs.log
+  repl sub jobs --cursor-file jobs.cursor >>jobs.log
 
 --format can contain {id}, {topic}, {seq}, {time}, {type}, {headers}, {value}, \\n and \\t. Each message ends with a \
 line break, whether the format ends with \\n or not. --output json prints each message on a line, as the server sends \
 it. Missing messages and lost connections are reported on standard error. With a single topic, the command exits when \
-a publisher closes that topic.
+a publisher closes that topic, and fails if the publisher has failed.
 
---cursor-file is updated after a message has been printed, which may be before a program at the other end of a pipe \
-has handled it. After a normal exit, Ctrl-C or SIGTERM, the next run starts with the next message. After a crash, the \
-next run may repeat the last messages. With --exit-at-gap, the saved cursor does not advance past the gap.";
+--cursor-file is updated after a message has been printed or, in a pipe, after the reader has taken it. The command \
+waits for that before it exits. After a normal exit, Ctrl-C or SIGTERM, the next run starts with the next message. \
+After a crash, the next run may repeat the last messages.
+
+With --cursor-file, or a message id in --from, the command exits with code 8 if messages are no longer available, and \
+the saved cursor does not advance past that gap. Topics that keep no messages are exempt.";
 
 pub(super) fn command() -> Command {
     Command::new("sub")
@@ -86,8 +91,9 @@ pub(super) fn command() -> Command {
         .arg(switch("exit-at-ready", "Exit after all stored messages have arrived"))
         .arg(switch(
             "exit-at-gap",
-            "Exit with code 8 at a gap (messages that are no longer available), instead of continuing",
+            "Exit with code 8 at every gap (messages that are no longer available), even without a cursor",
         ))
+        .arg(switch("ignore-gaps", "Only report a gap and continue, even with a cursor").conflicts_with("exit-at-gap"))
         .arg(
             option(
                 "timeout",
@@ -141,6 +147,8 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
 
     let mut subscription = subscribe(matches, client, file);
     let mut connection = ConnectionNotice::new("sub");
+    let mut gaps = Gaps::new(matches, file);
+    let mut failure = None;
     let mut is_done = false;
     while !is_done {
         let Step { event, cursor } = subscription.next_step().await?;
@@ -149,20 +157,27 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
             connection.connected();
         }
 
+        let mut printed_bytes = 0;
         match event {
             Some(Event::Message(message)) => {
-                print(&if is_json { message.json.clone() } else { formatted(format, &message) })?;
-                left = left.map(|left| left - 1);
-                is_done = left == Some(0);
-            }
-            Some(Event::Ready) => is_done = matches.get_flag("exit-at-ready"),
-            Some(Event::Gap(reason, data)) => {
-                let text = format!("messages are missing here ({reason}): {data}");
-                if matches.get_flag("exit-at-gap") {
-                    return Err(Gap(format!("{text}\n\nTo go on without them, leave out --exit-at-gap once.")).into());
+                gaps.record_message(&message.topic);
+                let error = writer_failure(&message);
+                if is_json || error.is_none() {
+                    printed_bytes = print(&if is_json { message.json.clone() } else { formatted(format, &message) })?;
                 }
-                notice("sub", &text);
+
+                match error {
+                    Some(error) if reads_one_topic => failure = Some(error),
+                    Some(error) => notice("sub", &error),
+                    None => left = left.map(|left| left - 1),
+                }
+                is_done = left == Some(0) || failure.is_some();
             }
+            Some(Event::Ready) => {
+                gaps.record_ready();
+                is_done = matches.get_flag("exit-at-ready");
+            }
+            Some(Event::Gap(reason, data)) => gaps.report(&reason, &data, client).await?,
             Some(Event::Deleted(topic)) => notice("sub", &format!("topic {topic} was deleted")),
             Some(Event::Ended(topic)) if reads_one_topic => match left {
                 Some(left) => bail!("topic {topic} was closed by its publisher with {left} messages still expected"),
@@ -172,13 +187,25 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
             Some(Event::Ended(_) | Event::Presence(_)) | None => {}
         }
 
-        if let Some((file, cursor)) = file.zip(cursor) {
-            file.advance(cursor);
+        if let Some(file) = file {
+            file.advance(printed_bytes, cursor);
             // Yielding lets a signal stop the command between two messages, even if more are already buffered.
             tokio::task::yield_now().await;
         }
     }
-    Ok(())
+    failure.map_or(Ok(()), |failure| bail!(failure))
+}
+
+/// Describes the failure, if this message ends its topic before the writer has finished.
+fn writer_failure(Message { topic, headers, value, end, .. }: &Message) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Failure {
+        #[serde(rename = "repl.end")]
+        reason: String,
+    }
+
+    let Failure { reason } = end.then(|| Failure::deserialize(headers))?.ok()?;
+    Some(format!("topic {topic} has ended before its writer had finished ({reason}): {value}"))
 }
 
 fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorFile>) -> Subscription<'a> {

@@ -1,7 +1,7 @@
 //! What backends and workers do from a shell: `pub` to many topics, `sub` with a cursor file, and presence logs.
 
 use std::fs;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -156,13 +156,17 @@ async fn sigterm_ends_a_sub_that_is_blocked_on_a_full_stdout_pipe() {
     let cluster = cluster_with_topics(&[]).await;
     let (client, url, file) = (&cluster.client, cluster.url(0), cluster.path("cursor"));
     let first = client.publish(url, "a", json!(1)).await.id;
-    client.publish(url, "a", json!("x".repeat(60_000))).await;
-    // The second message is more than a pipe holds.
     let format = "{value}".repeat(40);
     let path = file.to_str().expect("UTF-8");
     let mut command = repl(url, &["sub", "a", "--from", "earliest", "--format", &format, "--cursor-file", path]);
     let mut child = command.stdout(Stdio::piped()).spawn().expect("it runs");
+    let mut output = child.stdout.take().expect("piped");
+    output.read_exact(&mut [0; 41]).expect("the first message");
     wait_for_cursor(&file, &first).await;
+
+    // The second message is more than a pipe holds.
+    client.publish(url, "a", json!("x".repeat(60_000))).await;
+    output.read_exact(&mut [0]).expect("the second message begins");
     kill_process(Pid::from_child(&child), Signal::TERM).expect("it is running");
     let status = wait_until("the command ends", async || child.try_wait().expect("a process")).await;
     assert_eq!((status.code(), fs::read_to_string(&file).expect("read").trim()), (Some(143), first.as_str()));
@@ -178,7 +182,7 @@ async fn sub_with_exit_at_gap_stops_at_a_gap_and_keeps_its_cursor_file() {
         fs::write(&file, cursor).expect("written");
         assert_fails(&cluster, &format!("{sub} --exit-at-gap"), 8, &["messages are missing", reason]).await;
         assert_eq!(fs::read_to_string(&file).expect("read"), cursor);
-        assert_eq!(output_of(&cluster, sub).await, "3\n");
+        assert_eq!(output_of(&cluster, &format!("{sub} --ignore-gaps")).await, "3\n");
         assert_eq!(output_of(&cluster, &format!("{sub} --exit-at-gap")).await, "");
     }
 }

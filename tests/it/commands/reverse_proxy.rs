@@ -158,7 +158,7 @@ async fn pub_stops_at_the_message_that_a_firewall_rejects() {
     let before = "\"1\"\n\"2\"\n\"3\"\n";
     for (topic, args, template, stored) in [
         ("a", &["a", "--lines"][..], "\"…\"\n", before),
-        ("b", &["b", "--sse"], "data: …\n\n", &format!("{before}\"a piece could not be stored\"\n")),
+        ("b", &["b", "--sse"], "data: …\n\n", before),
         ("c", &["--jsonl"], "{\"topic\":\"c\",\"value\":\"…\"}\n", ""),
     ] {
         let input = ["1", "2", "3", BLOCKED, "5"].map(|value| template.replace('…', value)).concat();
