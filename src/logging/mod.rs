@@ -144,12 +144,17 @@ where
 }
 
 fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
+    const RAFT_TARGET: &str = "openraft";
+
     if let Some(level) = parse_level(text) {
         // Hide openraft's warnings, which repeat ten times a second while a node is down. The `rpc` module logs an
         // unreachable node once.
         let raft = level.min(LevelFilter::ERROR);
+        // Its `stream_append` reports every planned stop as an error. The node logs a fatal one itself.
         let libraries = level.min(LevelFilter::WARN);
-        return Ok(EnvFilter::new(format!("{libraries},openraft={raft},repl={level}")));
+        return Ok(EnvFilter::new(format!(
+            "{libraries},{RAFT_TARGET}={raft},{RAFT_TARGET}::raft::stream_append=off,repl={level}"
+        )));
     }
 
     // `EnvFilter` treats a single word as a module name, so a misspelt level would disable the log.
