@@ -38,7 +38,8 @@ pub(super) const SAVING: &str = "saving";
 #[derive(Debug, Error)]
 pub(super) enum AdminError {
     #[error(
-        "no node responds at {}: is it running on this machine, under this user, and with this --data-dir?", path.display()
+        "no node responds at {}: is it running on this machine, under this user, and with this --data-dir? This command \
+         uses the node's admin socket, and not --server, REPL_SERVER or a context", path.display()
     )]
     Unreachable {
         path: PathBuf,
