@@ -42,9 +42,10 @@ pub(crate) struct RetentionBody {
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_bytes: Option<u64>,
-    /// The maximum age of a message, in seconds.
-    #[schema(format = "uint64")]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The maximum age of a message, in seconds. In a request that sets a longer `expireAfterSeconds`, the default is
+    /// that time, unless the topic or its policy has an age.
+    #[schema(format = "uint64", minimum = 1)]
+    #[serde(default, deserialize_with = "max_age", skip_serializing_if = "Option::is_none")]
     pub(crate) max_age_seconds: Option<u64>,
 }
 
@@ -102,6 +103,17 @@ pub(super) mod expiry {
 
     pub(crate) fn serialize<S: Serializer>(expiry: &Option<Expiry>, serializer: S) -> Result<S::Ok, S::Error> {
         expiry.and_then(super::expire_after_seconds).serialize(serializer)
+    }
+}
+
+/// Deserializes `maxAgeSeconds`. 0 is refused, because it often stands for "no limit".
+fn max_age<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    match Option::deserialize(deserializer)? {
+        Some(0) => Err(serde::de::Error::custom(
+            "`maxAgeSeconds` must be at least 1: to keep messages for good, use a long age such as 3153600000 (100 \
+             years), and to keep none, set `maxMessages` to 0",
+        )),
+        seconds => Ok(seconds),
     }
 }
 

@@ -80,6 +80,10 @@ pub enum ConfigError {
          as /run/repl.sock", path.display(), path.as_os_str().len()
     )]
     SocketPath { name: String, path: PathBuf, max: usize },
+    #[error(
+        "{conflict}. The service can use no other directory: remove that setting, and mount your volume there instead"
+    )]
+    ServiceDataDir { conflict: String },
     #[error("{name} must be at least three times --heartbeat, or a single late heartbeat causes an election")]
     ElectionTimeout { name: String },
 }

@@ -4,7 +4,7 @@
 use std::path::{self, Path};
 
 use super::sources::Ignored;
-use super::{CONFIG, Config, ConfigError, Setting, redaction};
+use super::{CONFIG, Config, ConfigError, Origin, Setting, redaction};
 use crate::text::HIDDEN;
 
 /// The settings that authenticate clients of the API.
@@ -21,6 +21,10 @@ const HUB_KEYS: [&str; 4] = [
 ];
 /// The settings that check the claims of the hub's tokens.
 const HUB_CLAIMS: [&str; 2] = ["mercure_issuer", "mercure_audience"];
+
+/// The end of the path that the systemd unit passes as `--data-dir`. An operator who edits the settings doesn't see that
+/// flag.
+const SERVICE_DATA_DIR: &str = "var/lib/repl";
 
 /// The file in which [`DataDir`](crate::storage::DataDir) stores the node's identity. A new node doesn't have it yet.
 const IDENTITY_FILE: &str = "node.json";
@@ -76,9 +80,16 @@ impl Config {
     }
 
     /// # Errors
-    /// A new node would write to a path that contains an unexpanded variable or `~`. A node that already has data only
-    /// gets a warning.
+    /// The service would ignore a configured data directory. Or a new node would write to a path that contains an
+    /// unexpanded variable or `~`. A node that already has data only gets a warning for that.
     pub(crate) fn check_paths(&self) -> Result<(), ConfigError> {
+        if self.data_dir.ends_with(SERVICE_DATA_DIR)
+            && self.sources.origin(Setting::of("data_dir")) == Origin::Flag
+            && let Some(conflict) = self.overridden_data_dirs().next()
+        {
+            return Err(ConfigError::ServiceDataDir { conflict });
+        }
+
         match self.unexpanded_paths().next() {
             Some(error) if !self.data_dir.join(IDENTITY_FILE).exists() => Err(error),
             _ => Ok(()),
@@ -91,12 +102,12 @@ impl Config {
         let misnamed = misnamed.map(|(_, name, _)| format!("{name} {MISNAMED}"));
         let unexpanded =
             self.unexpanded_paths().map(|error| format!("{error}, and move what the node has stored there"));
-        misnamed.chain(unexpanded).chain(self.overridden_data_dir_warnings())
+        misnamed.chain(unexpanded).chain(self.overridden_data_dirs())
     }
 
-    /// Warns of each configured data directory that the node doesn't use. An operator who has moved the data there would
+    /// Describes each configured data directory that the node doesn't use. An operator who has moved the data there would
     /// otherwise get an empty cluster without notice. A temporary node is meant to leave the configured one alone.
-    fn overridden_data_dir_warnings(&self) -> impl Iterator<Item = String> {
+    fn overridden_data_dirs(&self) -> impl Iterator<Item = String> {
         let setting = Setting::of("data_dir");
         let is_ignored = |path: &str| !self.temporary && !is_same_directory(path.as_ref(), &self.data_dir);
         self.sources.overridden(setting).filter(move |(_, path)| is_ignored(path)).map(|(origin, path)| {

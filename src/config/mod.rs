@@ -53,7 +53,7 @@ pub(crate) use sources::{Origin, Sources};
 pub(crate) use table_name::TableName;
 pub(crate) use template::template;
 pub use types::LogFormat;
-pub(crate) use types::{Size, duration, size};
+pub(crate) use types::{Interval, Size, duration, size};
 pub(crate) use value::switch;
 
 impl Config {

@@ -62,15 +62,20 @@ impl Value for DeclaredPolicies {
 }
 
 impl Config {
+    /// The declared policies, each with the maximum age that its expiry implies.
+    pub(crate) fn declared_policies(&self) -> DeclaredPolicies {
+        let mut policies = self.policies.clone();
+        policies.values_mut().for_each(|policy| policy.settings.add_implied_max_age(self.retention()));
+        policies
+    }
+
     /// Returns the warnings about the declared policies, like those in the `warning` field of the API.
     pub(super) fn policy_warnings(&self) -> impl Iterator<Item = String> {
         self.policies.iter().flat_map(|(pattern, TopicPolicy { settings, .. })| {
-            let retention = settings.retention.applied_to(self.retention());
             let has_presence = settings.presence.unwrap_or(!self.presence.is_empty());
             let is_log_idle = matches!(settings.presence_log, Some(Some(_))) && !has_presence;
             let warnings = [
                 pattern.wildcard_warning(),
-                retention.age_warning(self.retention(), settings.expiry.unwrap_or_default(), "max-age"),
                 is_log_idle.then(|| "`presence-log` gets nothing while `presence` is off.".to_owned()),
             ];
             warnings
@@ -134,7 +139,10 @@ fn set(TopicPolicy { settings, auto_create }: &mut TopicPolicy, key: &str, value
         "auto-create" => *auto_create = Some(entry.switch()?),
         "max-messages" => settings.retention.max_messages = Some(entry.parse()?),
         "max-bytes" => settings.retention.max_bytes = Some(entry.parse::<Size>()?.bytes()),
-        "max-age" => settings.retention.max_age_seconds = Some(entry.duration(SECONDS, seconds)?),
+        "max-age" => match entry.duration(SECONDS, seconds)? {
+            0 => return Err(ZERO_AGE.to_owned()),
+            age => settings.retention.max_age_seconds = Some(age),
+        },
         "presence" => settings.presence = Some(entry.switch()?),
         "presence-log" => {
             settings.presence_log = Some(Some(entry.read("a topic", |name| TopicName::parse(name).ok())?));
@@ -195,6 +203,9 @@ impl Entry<'_> {
 }
 
 const SECONDS: &str = "a duration of whole seconds with its unit, such as 15s, 10m, 24h or 7d";
+
+const ZERO_AGE: &str = "has 0 for `max-age`, which would delete every message at once: to keep messages for good, use a \
+    long age such as 36500d, and to keep none, use `max-messages = 0`";
 
 fn seconds(text: &str) -> Option<u64> {
     Duration::parse(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs())

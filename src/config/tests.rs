@@ -114,6 +114,9 @@ fn an_empty_variable_counts_as_absent() {
     assert_eq!(settings("max-messages = 3\n", "REPL_MAX_MESSAGES=").max_messages, 3);
 }
 
+/// The least that user templates need.
+const KEY_OF_USERS: &str = "--token-key-file=k --token-reject-claim=none";
+
 #[test]
 fn a_config_that_implies_token_auth_but_has_no_token_key_is_refused() {
     for (meant, fault) in [
@@ -134,7 +137,7 @@ fn a_config_that_implies_token_auth_but_has_no_token_key_is_refused() {
     ] {
         let error = try_load("", meant).expect_err(meant);
         assert!(error.contains(fault) && error.contains("has no key"), "{error}");
-        for remedy in ["--insecure=true", "--temporary=true", "--token-key-file=k", "--auth-url=http://localhost"] {
+        for remedy in ["--insecure=true", "--temporary=true", KEY_OF_USERS, "--auth-url=http://localhost"] {
             try_load("", &format!("{meant} {remedy}")).expect(remedy);
         }
     }
@@ -146,7 +149,7 @@ fn a_config_that_implies_token_auth_but_has_no_token_key_is_refused() {
 
 #[test]
 fn user_templates_parse_the_same_from_a_flag_a_variable_and_a_file() {
-    let with_key = |file: &str, args: &str| settings(file, &format!("--token-key-file=k {args}"));
+    let with_key = |file: &str, args: &str| settings(file, &format!("{KEY_OF_USERS} {args}"));
     let clean = with_key("", "--user-subscribe=user:{sub},org:{https://app.example/org}:**");
     assert_eq!(clean.user_subscribe.len(), 2);
     assert_eq!(with_key("", "REPL_USER_SUBSCRIBE='user:{sub},org:{https://app.example/org}:**,'"), clean);
@@ -156,26 +159,20 @@ fn user_templates_parse_the_same_from_a_flag_a_variable_and_a_file() {
 
 #[test]
 fn templates_that_are_unsafe_or_ineffective_are_refused_or_get_a_warning() {
-    let jwks = "--token-jwks-url=https://id.example/keys";
-    check_refused(&format!("{jwks} --user-subscribe=news"), "--user-subscribe also needs --token-issuer");
-    check_refused(
-        &format!("{jwks} REPL_USER_PUBLISH=a REPL_TOKEN_ISSUER="),
-        "REPL_USER_PUBLISH also needs --token-issuer",
-    );
     check_refused(
         "--user-publish=news,repl.a:{sub}",
         "--user-publish: `repl.a:{sub}` is not a template: not a pattern for topic names: `*` and names that start with \
          `repl.` or `$` are reserved",
     );
 
+    check_warning("--auth-url=http://localhost --user-publish=a:{sub}", "don't apply to sessions");
     for (args, expected) in [
-        ("--auth-url=http://localhost --user-publish=a:{sub}", "don't apply to sessions"),
-        ("--token-key-file=k --user-subscribe=a:{sub}:#", "`#` matches only itself"),
-        ("--token-key-file=k REPL_USER_SUBSCRIBE=[a:{sub},b]", "has brackets or quotes"),
-        ("--token-key-file=k --user-subscribe=a:{sub};b:{org}", "a `;` counts as a part"),
+        ("--user-subscribe=a:{sub}:#", "`#` matches only itself"),
+        ("REPL_USER_SUBSCRIBE=[a:{sub},b]", "has brackets or quotes"),
+        ("--user-subscribe=a:{sub};b:{org}", "a `;` counts as a part"),
         ("--anonymous-subscribe=news;status", "a `;` counts as a part"),
     ] {
-        check_warning(args, expected);
+        check_warning(&format!("{KEY_OF_USERS} {args}"), expected);
     }
 }
 
@@ -227,7 +224,7 @@ fn rejected_claims_must_be_well_formed_and_need_a_key() {
         assert!(error.contains(expected), "{args}: {error}");
     }
     check_warning("--token-reject-claim=client_id --temporary=true", "no effect without a key");
-    check_warning("--token-key-file=k --token-reject-claim=sub=mch_*", "there are no wildcards");
+    check_warning("--token-key-file=k --token-reject-claim=sub=*_mch", "wildcard");
 }
 
 #[test]
@@ -249,7 +246,8 @@ fn a_variable_with_a_byte_order_mark_is_ignored_with_a_warning() {
 fn debug_output_has_no_query_of_a_url() {
     let urls =
         ["token-jwks-url", "auth-url", "webhook-url"].map(|name| format!("--{name}=https://localhost/?key=hunter2"));
-    let config = try_load("", &format!("{} --webhook-match=a --webhook-secret-file=s", urls.join(" "))).expect("valid");
+    let required = "--token-issuer=i --token-reject-claim=none --webhook-match=a --webhook-secret-file=s";
+    let config = try_load("", &format!("{} {required}", urls.join(" "))).expect("valid");
     assert!(!format!("{config:?}").contains("hunter2"), "{config:?}");
 }
 
@@ -274,7 +272,6 @@ fn malformed_policies_get_a_json_error_only_if_they_look_like_json() {
 #[test]
 fn a_misleading_policy_or_pattern_causes_a_warning() {
     for (file, warning) in [
-        ("[policies.'a:*']\nexpire-after = '30d'", "the policy for `a:*`: Messages are kept for 86400 s"),
         ("[policies.'a:*']\npresence-log = 'log'", "`presence-log` gets nothing"),
         ("[policies.'user:{sub}']", "`{sub}` matches only itself"),
         ("[policies.'room:>']", "`>` matches only itself"),
@@ -550,4 +547,54 @@ proptest! {
         let _ = Config::load(flags, []);
         let _ = Config::load([], environment.chain([(name.into(), "x".into())]));
     }
+}
+
+#[test]
+fn a_key_url_needs_an_issuer_and_an_identity_provider_needs_rules_for_claims() {
+    let url = "https://id.example/jwks";
+    for (args, missing) in [
+        (format!("--token-jwks-url={url} --token-reject-claim=none"), "--token-issuer"),
+        (format!("--mercure-publisher-jwks-url={url} --mercure-anonymous=true"), "--mercure-issuer"),
+        (format!("--mercure-publisher-key-file=key --mercure-subscriber-jwks-url={url}"), "--mercure-issuer"),
+        (format!("--token-jwks-url={url} --token-issuer=id"), "--token-reject-claim"),
+        ("--token-key-file=key --user-subscribe=user:{sub}".to_owned(), "--token-reject-claim"),
+    ] {
+        let error = try_load("", &args).expect_err(&args);
+        assert!(error.contains(&format!("also needs {missing}")), "{error}");
+        assert!(settings("", &format!("{args} {missing}=none")).rejected_claims().is_empty());
+    }
+}
+
+#[test]
+fn the_audience_none_accepts_tokens_without_an_audience() {
+    let check = |audiences: &str| {
+        let config = settings("", &format!("--token-key-file=key REPL_TOKEN_AUDIENCE={audiences}"));
+        (config.audiences().concat(), config.is_audience_optional())
+    };
+    assert_eq!(check("web"), ("web".to_owned(), false));
+    assert_eq!(check(r#"["none","web"]"#), ("web".to_owned(), true));
+    assert_eq!(check("none"), (String::new(), true));
+}
+
+#[test]
+fn the_service_refuses_settings_that_name_another_data_directory() {
+    for (file, variable) in [("data-dir = '/srv/repl'", ""), ("", "REPL_DATA_DIR=/srv/repl")] {
+        let error = try_load(file, &format!("{variable} --data-dir=/var/lib/repl")).expect_err("it would start empty");
+        assert!(error.contains("names /srv/repl") && error.contains("mount your volume"), "{error}");
+    }
+    settings("data-dir = '/var/lib/repl'", "--data-dir=/var/lib/repl");
+}
+
+#[test]
+fn a_declared_expiry_implies_a_maximum_age_and_an_age_of_zero_is_refused() {
+    let age = |policy: &str| {
+        let config = try_load(&format!("[policies.room]\n{policy}"), "")?;
+        Ok::<_, String>(
+            config.declared_policies().into_values().next().expect("a policy").settings.retention.max_age_seconds,
+        )
+    };
+    assert_eq!(age("expire-after = '2d'"), Ok(Some(172_800)));
+    assert_eq!(age("expire-after = '1h'"), Ok(None));
+    assert_eq!(age("expire-after = '2d'\nmax-age = '5s'"), Ok(Some(5)));
+    assert!(age("max-age = '0s'").is_err_and(|error| error.contains("max-messages = 0")));
 }

@@ -77,6 +77,26 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Duration::parse_or_explain(text)
 }
 
+/// The time between two repetitions of something that can be turned off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+pub(crate) enum Interval {
+    Every(Duration),
+    Never,
+}
+
+impl ParseValue for Interval {
+    const NAME: &str = Duration::NAME;
+    const EXPECTED: &str = "`never`, or a duration with its unit, such as 50s or 10m";
+
+    fn parse(text: &str) -> Option<Self> {
+        if text == "never" { Some(Self::Never) } else { Duration::parse(text).map(Self::Every) }
+    }
+
+    fn ambiguity(text: &str) -> Option<&'static str> {
+        Duration::ambiguity(text)
+    }
+}
+
 impl ParseValue for Duration {
     const NAME: &str = "TIME";
     const EXPECTED: &str = "a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m";

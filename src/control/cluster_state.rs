@@ -46,6 +46,8 @@ pub(crate) struct LocalState {
     pub(crate) awaits_vote: bool,
     /// The node has had no contact with a leader for longer than an election takes.
     pub(crate) is_leaderless: bool,
+    /// How long the node has been without a leader, apart from the time in which its process was paused.
+    pub(crate) leaderless_for: Duration,
     /// The node leads, and has had uncommitted entries for so long that their writes have timed out.
     pub(crate) are_commits_stalled: bool,
     /// The node lacks messages that its leader has, and has applied nothing for much longer than a slow node would need.

@@ -173,6 +173,7 @@ impl FailureDetector {
     /// immediately.
     pub(crate) fn complete(&self, cluster: &mut ClusterState) {
         cluster.local.paused = self.paused;
+        cluster.local.leaderless_for = self.leaderless_for;
         cluster.local.is_leaderless = self.leaderless_for >= LEADERLESS_AFTER && cluster.leader().is_none();
         cluster.local.are_commits_stalled =
             self.stalled_for >= STALLED_AFTER && cluster.local.raft.committed == self.committed;

@@ -1,5 +1,6 @@
 //! Patterns for topic names, and selections of topics.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -100,6 +101,16 @@ impl Pattern {
                 (_, _) => return false,
             }
         }
+    }
+
+    /// Compares patterns that match the same topic, the more specific one first. The first level that differs decides:
+    /// text comes before `*`, and that before `**`.
+    pub(crate) fn cmp_specificity(&self, other: &Self) -> Ordering {
+        let wildcards = |pattern: &Self| {
+            let levels = pattern.as_str().split(':');
+            levels.map(|level| if matches!(level, "*" | "**") { level.len() } else { 0 }).collect::<Vec<_>>()
+        };
+        wildcards(self).cmp(&wildcards(other))
     }
 
     /// A pattern for the names that both patterns match. `None` if there can't be any. Takes linear time.

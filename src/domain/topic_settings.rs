@@ -31,6 +31,18 @@ pub(crate) struct SettingsChange {
 }
 
 impl SettingsChange {
+    /// The maximum age that this change implies, unless the topic or its policy has one. Users who set only an expiry
+    /// expect messages to stay until then, and not to reach the node's `default` age before.
+    pub(crate) fn implied_max_age(&self, default: Retention) -> Option<u64> {
+        let Some(Expiry::AfterSeconds(expiry)) = self.expiry else { return None };
+        (self.retention.max_age_seconds.is_none() && expiry > default.max_age_seconds).then_some(expiry)
+    }
+
+    /// Adds the [implied maximum age](Self::implied_max_age), if there is one.
+    pub(crate) fn add_implied_max_age(&mut self, default: Retention) {
+        self.retention.max_age_seconds = self.retention.max_age_seconds.or(self.implied_max_age(default));
+    }
+
     /// The settings after the change.
     pub(crate) fn applied_to(&self, settings: &TopicSettings) -> TopicSettings {
         TopicSettings {
@@ -153,22 +165,6 @@ impl Retention {
 
     pub(crate) fn keeps_nothing(self) -> bool {
         [self.max_messages, self.max_bytes, self.max_age_seconds].contains(&0)
-    }
-
-    /// Returns a warning if messages age out before their topic expires, and the age limit is still the node's
-    /// `default`. Users who set only an expiry usually expect messages to stay until then. `max_age` is the name of the
-    /// age limit to use in the warning.
-    pub(crate) fn age_warning(self, default: Self, expiry: Expiry, max_age: &str) -> Option<String> {
-        let Expiry::AfterSeconds(expires) = expiry else { return None };
-        let kept = self.max_age_seconds;
-        let messages_expire_first = self.max_messages > 0 && (1..expires).contains(&kept);
-        if !messages_expire_first || kept != default.max_age_seconds {
-            return None;
-        }
-
-        Some(format!(
-            "Messages are kept for {kept} s, but a topic expires after {expires} s. To keep them until then, raise `{max_age}`."
-        ))
     }
 }
 

@@ -415,8 +415,7 @@ impl Finding {
     pub(crate) fn webhook_failing(node: NodeId, lag: Duration, cause: Option<String>) -> Self {
         let state = if cause.is_some() { "fails" } else { "is slower than its topics" };
         let text = format!("The webhook {state}, and messages have been waiting for {} s.", lag.as_secs());
-        let advice =
-            "Check your application, and `--webhook-url`. Messages wait for as long as their topics keep them.";
+        let advice = "Check your application, and `--webhook-url`. Messages wait in their topics, and in the leader's queue until it is full.";
         Self { cause, ..Self::new(FindingCode::WebhookFailing, Some(node), text, advice) }
     }
 

@@ -77,6 +77,7 @@ pub use self::origin::OriginError;
 pub(crate) use self::problem::Problem;
 use self::reserve::PendingGrowth;
 pub(crate) use self::routes::admin::{serve_admin, serve_admin_while_joining};
+pub(crate) use self::routes::recheck_interval::PresenceRecheck;
 pub(crate) use self::serve::{ClientPort, serve};
 pub(crate) use self::server::Limits;
 pub(crate) use self::startup_gate::StartupGate;
@@ -131,6 +132,7 @@ pub(crate) struct Options {
     pub(crate) pending_user_growth: Arc<PendingGrowth>,
     /// Limit on open streams per client.
     pub(crate) stream_limit: StreamLimit,
+    pub(crate) presence_recheck: PresenceRecheck,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
     pub(crate) replay_bytes_max: u64,
     /// How long a write may take before it returns "outcome unknown".
@@ -151,6 +153,7 @@ impl Default for Options {
             creation_rates: RateLimiter::default(),
             pending_user_growth: Arc::default(),
             stream_limit: StreamLimit::default(),
+            presence_recheck: PresenceRecheck::BehindProxy,
             replay_bytes_max: 256 * 1024 * 1024,
             // This is longer than an election, so that a write during an election usually succeeds.
             write_timeout: Duration::from_secs(5),

@@ -5,25 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, OnceCell};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::Node;
-use super::stream::LEADER_TIMEOUT;
 use super::write::WriteError;
 use crate::consensus::{Pacing, Progress, SendWindow};
 
 impl Node {
-    /// Waits until this node has every write that was acknowledged before the call, or until `deadline`.
+    /// Waits until this node has every write that was acknowledged before the call. Unlike [`Self::read_barrier`], it
+    /// shares its requests with other reads.
     ///
-    /// Unlike [`Self::read_barrier`] it needs no leader, so that reads stay available: after [`LEADER_TIMEOUT`] it waits
-    /// only while this node hears from a leader. A permanent learner doesn't wait, since it may be far from the leader.
-    /// Neither does a node that can't write to its disk, [has no leader](Self::is_leaderless), or has left the cluster.
+    /// A permanent learner that hears from a leader doesn't wait, since it may be far away. The time that a node has
+    /// already been without a leader counts towards the `deadline`, so that a cut-off node fails at once.
     ///
     /// # Errors
-    /// [`WriteError::Stopping`]: this node applies no more entries, and the client should ask another one.
-    pub(crate) async fn catch_up_for_read(&self, deadline: Instant) -> Result<(), WriteError> {
+    /// [`WriteError::NoLeader`] at the deadline, or [`WriteError::Stopping`] if this node applies no more entries.
+    pub(crate) async fn catch_up_for_read(&self, mut deadline: Instant) -> Result<(), WriteError> {
         let consensus = &self.inner.consensus;
-        if self.is_permanent_learner(consensus.node()) || !consensus.can_store() || self.is_leaderless() {
+        if !consensus.can_store() && self.is_only_voter() && self.has_started_serving() {
+            return Ok(());
+        }
+        if !consensus.has_leader_contact() {
+            deadline =
+                deadline.checked_sub(self.inner.observer.state().local.leaderless_for).unwrap_or_else(Instant::now);
+        } else if self.is_permanent_learner(consensus.node()) {
             return Ok(());
         }
 
@@ -35,20 +40,17 @@ impl Node {
                 }
             }
         };
-        let leader_lost = async {
-            sleep(LEADER_TIMEOUT).await;
-            while consensus.has_leader_contact() {
-                self.writer().wait_for_leader().await;
-            }
-        };
         tokio::select! {
             biased;
-            () = self.inner.drain.applying_stopped.cancelled() => {
-                if self.expelled().is_some() { Ok(()) } else { Err(WriteError::Stopping) }
-            }
-            _ = Box::pin(timeout_at(deadline, caught_up)) => Ok(()),
-            () = leader_lost => Ok(()),
+            () = self.inner.drain.applying_stopped.cancelled() => Err(WriteError::Stopping),
+            result = Box::pin(timeout_at(deadline, caught_up)) => result.map_err(|_| WriteError::NoLeader),
         }
+    }
+
+    /// Whether nothing can be committed without this node.
+    fn is_only_voter(&self) -> bool {
+        let cluster = self.inner.observer.state();
+        cluster.voters().all(|voter| voter.id == cluster.node)
     }
 
     /// Whether this node has been without a leader for longer than an election takes. Time in which its process was
@@ -112,6 +114,7 @@ impl ReadIndexRequests {
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
+    use tokio::time::sleep;
 
     use super::*;
     use crate::domain::LogIndex;

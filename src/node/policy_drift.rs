@@ -7,8 +7,8 @@ use tokio::task::yield_now;
 use tracing::warn;
 
 use crate::consensus::Consensus;
-use crate::domain::{EndPermission, Expiry, Pattern, SettingsChange, TopicName, TopicPolicy};
-use crate::state::Search;
+use crate::domain::{DeclaredPolicies, EndPermission, Expiry, Pattern, SettingsChange, TopicName, TopicPolicy};
+use crate::state::{Machine, Search};
 
 /// Bounds the search for a topic that doesn't follow a policy, since it delays the response.
 const SEARCH_STEPS_MAX: usize = 100;
@@ -17,20 +17,37 @@ const SEARCH_STEPS_MAX: usize = 100;
 /// returns its text. The search stops after [`SEARCH_STEPS_MAX`] steps, so it may miss such a topic.
 pub(super) async fn warn_if_topics_differ(
     consensus: &Consensus,
+    declared: &DeclaredPolicies,
     pattern: &Pattern,
     policy: &TopicPolicy,
 ) -> Option<String> {
-    let topic = first_differing_topic(consensus, pattern, policy).await?;
-    let warning = format!(
-        "Existing topics, such as `{topic}`, keep their settings. To update them, run `repl topic set --match {} {}`.",
-        shell_quoted(pattern.as_str()),
-        cli_options_for(&policy.settings)
-    );
+    // Declared policies are set one at a time, so the state may lack some of them.
+    let stored = consensus.replica().read(Machine::policy_rows).into_iter().map(|row| row.pattern);
+    let overrides = |other: &Pattern| other.intersection(pattern).is_some() && other.cmp_specificity(pattern).is_lt();
+    let more_specific: Vec<Pattern> = stored.chain(declared.keys().cloned()).filter(overrides).collect();
+
+    let topic = first_differing_topic(consensus, pattern, &more_specific, policy).await?;
+    let options = cli_options_for(&policy.settings);
+    let advice = match more_specific.first() {
+        None => format!("To update them, run `repl topic set --match {} {options}`.", shell_quoted(pattern.as_str())),
+        Some(other) => format!(
+            "To update that one, run `repl topic set {} {options}`. Don't use this pattern with --match, which would \
+             also change the topics of the policy for `{}`.",
+            shell_quoted(topic.as_str()),
+            other.as_str()
+        ),
+    };
+    let warning = format!("Existing topics, such as `{topic}`, keep their settings. {advice}");
     warn!(pattern = pattern.as_str(), "{warning}");
     Some(warning)
 }
 
-async fn first_differing_topic(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<TopicName> {
+async fn first_differing_topic(
+    consensus: &Consensus,
+    pattern: &Pattern,
+    more_specific: &[Pattern],
+    policy: &TopicPolicy,
+) -> Option<TopicName> {
     let mut search = Search::new([pattern.clone()]);
     let mut found = None;
     for _ in 0..SEARCH_STEPS_MAX {
@@ -38,7 +55,7 @@ async fn first_differing_topic(consensus: &Consensus, pattern: &Pattern, policy:
             search.step(machine, |name| {
                 let settings = machine.topic_info(name).map(|topic| topic.settings);
                 let differs = settings.is_some_and(|settings| policy.settings.applied_to(&settings) != settings);
-                if differs && machine.policy_for(name).is_some_and(|applied| applied.is_equivalent(policy)) {
+                if differs && !more_specific.iter().any(|other| other.matches(name)) {
                     found = Some(name.clone());
                     return ControlFlow::Break(());
                 }

@@ -41,8 +41,9 @@ impl Node {
 
     /// Whether this many more topics leave the backends' reserve alone.
     pub(crate) fn has_unreserved_topics(&self, count: u64) -> bool {
-        let existing = self.inner.consensus.replica().read(Machine::topic_count) as u64;
-        existing + count <= unreserved(self.inner.settings.quotas.topics)
+        // The state has the leader's limit only once it has applied an entry of that leader.
+        let max = |machine: &Machine| machine.topics_max().max(self.inner.settings.quotas.topics);
+        self.inner.consensus.replica().read(|machine| machine.topic_count() as u64 + count <= unreserved(max(machine)))
     }
 
     /// Topics that start with `prefix` and come after `after`, ordered by name.

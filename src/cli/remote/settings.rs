@@ -27,7 +27,7 @@ pub(super) fn add(command: Command) -> Command {
             .value_parser(value_parser!(u64)),
         )
         .arg(option("max-bytes", "SIZE", "Maximum total size of the messages to retain").value_parser(config::size))
-        .arg(option("max-age", "TIME", "How long to retain messages").value_parser(config::duration))
+        .arg(option("max-age", "TIME", "How long to retain messages").value_parser(max_age))
         .arg(
             option("presence", "BOOL", "Whether to track which users are subscribed").value_parser(value_parser!(bool)),
         )
@@ -136,6 +136,16 @@ const TIMES: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1
 fn in_units(number: u64, units: &[(&str, u64)]) -> String {
     let unit = units.iter().find(|(_, size)| number.is_multiple_of(*size) && number >= *size).or(units.last());
     unit.map_or_else(|| number.to_string(), |(name, size)| format!("{}{name}", number / size))
+}
+
+fn max_age(text: &str) -> anyhow::Result<Duration> {
+    let age = config::duration(text).map_err(anyhow::Error::msg)?;
+    ensure!(
+        age >= Duration::from_secs(1),
+        "is less than a second: to keep messages for good, use a long age such as 36500d, and to keep none, use \
+         --max-messages 0"
+    );
+    Ok(age)
 }
 
 /// Parses the value of `--expire-after` or `--end-after`: a duration of at least a second, or `never`.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
-use super::Caller;
+use super::{Caller, recheck_credential};
 use crate::auth::{Action, Credential};
 use crate::domain::{Timestamp, TokenIdentity, TopicName, UserId};
 use crate::http::{App, ErrorCode, Problem, path};
+use crate::node::WriteError;
 
 /// Marker type for the permission that a handler requires on a topic.
 pub(in crate::http) trait RequiredRight {
@@ -119,6 +120,29 @@ impl FromRequestParts<Arc<App>> for AnyPermission {
         caller.check_cookies_usable()?;
         caller.require(|credential| !credential.rights.is_empty(), "Seeing this isn't allowed")?;
         Ok(Self { is_admin: caller.is_admin() })
+    }
+}
+
+/// Proof that this node has every write that was acknowledged before the request. Put it after the handler's other
+/// extractors, so that a request that they reject doesn't wait.
+#[derive(Debug)]
+pub(in crate::http) struct CurrentData;
+
+impl FromRequestParts<Arc<App>> for CurrentData {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        app.node.catch_up_for_read(app.write_deadline()).await.map_err(|error| {
+            let code = if matches!(error, WriteError::Stopping) { ErrorCode::Stopping } else { ErrorCode::NoLeader };
+            Problem::new(
+                code,
+                "This node can't confirm that its data is current. Retry, or use another node; see /cluster.",
+            )
+        })?;
+
+        // The writes that the node has caught up with may include a revocation.
+        recheck_credential(app, parts)?;
+        Ok(Self)
     }
 }
 

@@ -28,7 +28,8 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
 pub(super) use self::extractors::{
-    Admin, AnyPermission, AuthenticatedIdentity, Inspect, Manage, Publish, Subscribe, Topic, TopicManager, User,
+    Admin, AnyPermission, AuthenticatedIdentity, CurrentData, Inspect, Manage, Publish, Subscribe, Topic, TopicManager,
+    User,
 };
 use self::token::{TokenRejection, verify_token};
 pub(super) use self::token::{check_revocation, recheck_credential};

@@ -13,6 +13,8 @@ pub(crate) struct Remote {
     pub(crate) rate_limit_ip: Option<ClientIp>,
     /// Whether the connection is from a trusted proxy.
     pub(crate) is_proxied: bool,
+    /// Whether that proxy has sent the request for a client, and not for itself.
+    pub(crate) is_forwarded: bool,
 }
 
 impl fmt::Display for Remote {

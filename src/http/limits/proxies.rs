@@ -43,7 +43,7 @@ impl Proxies {
     pub(crate) fn remote(&self, address: SocketAddr) -> Remote {
         let is_exempt = self.trusts(address) || !self.limits_loopback && address.ip().to_canonical().is_loopback();
         let rate_limit_ip = (!is_exempt).then(|| ClientIp::from(address.ip()));
-        Remote { address, rate_limit_ip, is_proxied: self.trusts(address) }
+        Remote { address, rate_limit_ip, is_proxied: self.trusts(address), is_forwarded: false }
     }
 
     /// Determines a request's client: `peer` itself or, if `peer` is a trusted proxy, the address that it forwards.
@@ -66,7 +66,9 @@ impl Proxies {
             None => self.client_in_both_headers(headers),
         };
         match named {
-            ForwardedClient::Address(address) => Remote { is_proxied: true, ..self.remote(address) },
+            ForwardedClient::Address(address) => {
+                Remote { is_proxied: true, is_forwarded: true, ..self.remote(address) }
+            }
             ForwardedClient::Absent => {
                 // A request without any of the usual forwarding headers is the proxy's own, such as a health check.
                 let names_client = || FORWARDING_HEADERS.into_iter().any(|name| headers.contains_key(name));
@@ -92,7 +94,7 @@ impl Proxies {
                         );
                     }
                 });
-                Remote { rate_limit_ip: Some(ClientIp::from(peer.address.ip())), ..peer }
+                Remote { rate_limit_ip: Some(ClientIp::from(peer.address.ip())), is_forwarded: true, ..peer }
             }
         }
     }

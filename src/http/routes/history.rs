@@ -13,7 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::unknown_parameters::AFTER_SYNONYMS;
 use crate::api::topics::TopicNameSchema;
 use crate::domain::{Cursor, Position};
-use crate::http::access::{self, Topic};
+use crate::http::access::{self, CurrentData, Topic};
 use crate::http::body::JSON;
 use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::path::TopicPath;
@@ -111,12 +111,12 @@ pub(crate) async fn page(
     requester: Requester,
     QueryString(query): QueryString<MessagesQuery>,
     AcceptsGzip(accepts_gzip): AcceptsGzip,
+    _: CurrentData,
 ) -> Result<Response, Problem> {
     let MessagesQuery { after, before, limit, reverse, wants_gzip } = query;
     let after = app.position_of_cursor(after)?;
     let before = app.position_of_cursor(before)?;
 
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     let HistoryPage { messages, next } =
         app.node.history(&topic.name, HistoryQuery { after, before, limit, reverse }).await?;
 

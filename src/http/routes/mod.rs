@@ -14,7 +14,7 @@ pub(crate) mod policies;
 pub(crate) mod polling;
 pub(crate) mod presence;
 pub(crate) mod publish;
-mod recheck_interval;
+pub(crate) mod recheck_interval;
 pub(crate) mod revocations;
 pub(crate) mod start_position;
 pub(crate) mod streams;

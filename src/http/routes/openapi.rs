@@ -85,7 +85,7 @@ const BODY_ERRORS: &[ErrorCode] = &[
     ErrorCode::UnsupportedMediaType,
 ];
 /// Error codes of the reads that first catch up with the leader.
-const READ_ERRORS: &[ErrorCode] = &[ErrorCode::Stopping];
+const READ_ERRORS: &[ErrorCode] = &[ErrorCode::NoLeader, ErrorCode::Stopping];
 const WRITE_ERRORS: &[ErrorCode] = &[ErrorCode::NoLeader, ErrorCode::Stopping, ErrorCode::OutcomeUnknown];
 
 const CREATION_ERRORS: &[ErrorCode] = &[ErrorCode::CreationRate, ErrorCode::TopicsFull];
@@ -146,7 +146,8 @@ fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
             let own = [ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::PresenceOff];
             [TOPIC_ERRORS, READ_ERRORS, &own].concat()
         }
-        "getUserPresence" => vec![ErrorCode::InvalidUser],
+        "getUserPresence" => [&[ErrorCode::InvalidUser], READ_ERRORS].concat(),
+        "listRevocations" => READ_ERRORS.to_vec(),
         "streamTopic" => {
             [TOPIC_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::InvalidUser]].concat()
         }
@@ -164,7 +165,7 @@ fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
             [WRITE_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::NotUpgraded, ErrorCode::RevocationNotFound]].concat()
         }
         "ready" => vec![ErrorCode::NotReady],
-        "listRevocations" | "getCursor" | "getCluster" | "live" | "readMetrics" | "readDescription" => vec![],
+        "getCursor" | "getCluster" | "live" | "readMetrics" | "readDescription" => vec![],
         _ => return None,
     })
 }
@@ -201,7 +202,8 @@ pub(crate) fn describe() -> OpenApi {
             [.., "ticket"] => ACCESS_ERRORS.to_vec(),
             _ => [ACCESS_ERRORS, &[ErrorCode::NotReady]].concat(),
         };
-        describe_problems(operation, &[COMMON_ERRORS, &access, &own].concat());
+        let local: &[_] = if matches!(id, "live" | "ready") { &[] } else { &[ErrorCode::LocalOnly] };
+        describe_problems(operation, &[COMMON_ERRORS, &access, local, &own].concat());
 
         if !schemes.is_empty() {
             let required = schemes.iter().map(|scheme| SecurityRequirement::new::<_, [&str; 0], _>(*scheme, []));

@@ -15,7 +15,7 @@ use crate::api::policies::{NewPolicy, PolicyBody, PolicyList};
 use crate::api::settings::{EndPermissionBody, expire_after_seconds};
 use crate::api::topics::SettingsPatch;
 use crate::domain::{Pattern, Selection, SettingsChange, TopicPolicy, TopicSettings};
-use crate::http::access::Admin;
+use crate::http::access::{Admin, CurrentData};
 use crate::http::body::Json;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem, path};
@@ -41,8 +41,7 @@ impl FromRequestParts<Arc<App>> for PolicyPath {
 /// List policies
 #[utoipa::path(get, path = "/policies", operation_id = "listPolicies", tag = "policies",
     responses((status = 200, description = "All policies", body = PolicyList)))]
-pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Result<Json<PolicyList>, Problem> {
-    app.node.catch_up_for_read(app.write_deadline()).await?;
+pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin, _: CurrentData) -> Result<Json<PolicyList>, Problem> {
     Ok(Json(PolicyList { policies: app.node.policy_rows().into_iter().map(|row| app.policy_body(row)).collect() }))
 }
 
@@ -53,8 +52,8 @@ pub(crate) async fn get(
     State(app): State<Arc<App>>,
     _: Admin,
     PolicyPath { pattern }: PolicyPath,
+    _: CurrentData,
 ) -> Result<Json<PolicyBody>, Problem> {
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     let policy = app.node.policy_rows().into_iter().find(|row| row.pattern == pattern);
     Ok(Json(app.policy_body(policy.ok_or_else(Problem::policy_not_found)?)))
 }
@@ -85,9 +84,10 @@ pub(crate) async fn set(
         end_after_seconds,
         presence_log,
     } = new;
-    let settings =
+    let mut settings: SettingsChange =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
+    settings.add_implied_max_age(app.node.topic_defaults().retention);
     let policy = TopicPolicy { settings, auto_create };
 
     if app.node.declared_policy(&pattern).is_some_and(|declared| !declared.is_equivalent(&policy)) {
@@ -129,12 +129,8 @@ impl App {
         let SettingsChange { retention, presence, .. } = settings;
         let defaults = self.node.topic_defaults();
         let may_have_presence = presence.unwrap_or(!defaults.presence.is_empty());
-        let warning = pattern
-            .wildcard_warning()
-            .or_else(|| {
-                retention.applied_to(defaults.retention).age_warning(defaults.retention, expiry, "maxAgeSeconds")
-            })
-            .or_else(|| self.presence_log_warning(presence_log.as_ref(), may_have_presence));
+        let warning =
+            pattern.wildcard_warning().or_else(|| self.presence_log_warning(presence_log.as_ref(), may_have_presence));
 
         PolicyBody {
             declared: self.node.declared_policy(&pattern).is_some(),

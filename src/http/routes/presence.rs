@@ -12,7 +12,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::api::presence::{MemberBody, RosterBody, UserBody, UserTopic};
 use crate::auth::Action;
 use crate::domain::{MemberData, UserId};
-use crate::http::access::{self, Caller, Topic, User};
+use crate::http::access::{self, Caller, CurrentData, Topic, User};
 use crate::http::body::Json;
 use crate::http::path::{TopicPath, UserPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
@@ -64,8 +64,8 @@ pub(crate) async fn topic_presence(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     QueryString(query): QueryString<MembersQuery>,
+    _: CurrentData,
 ) -> Result<Json<RosterBody>, Problem> {
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
     let mut roster = roster.ok_or_else(|| match topic.as_str() {
         _ if app.node.knows_topic(&topic) => Problem::presence_off(),
@@ -94,8 +94,8 @@ pub(crate) async fn topic_presence(
 pub(crate) async fn subscriber_count(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
+    _: CurrentData,
 ) -> Result<Json<SubscriberCountBody>, Problem> {
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     app.node.topic_info(&topic).ok_or_else(Problem::topic_not_found)?;
     let SubscriberCount { streams, complete } = app.node.occupancy(&topic).await;
     Ok(Json(SubscriberCountBody { topic: topic.into(), streams, complete }))
@@ -103,7 +103,7 @@ pub(crate) async fn subscriber_count(
 
 /// Get a user's presence
 ///
-/// Whether the user is a member of any topic, according to this node.
+/// Whether the user is a member of any topic.
 #[utoipa::path(get, path = "/users/{user}/presence", operation_id = "getUserPresence", tag = "presence",
     params(UserPath),
     responses((status = 200, description = "Whether the user is online, and in which topics", body = UserBody)))]
@@ -111,6 +111,7 @@ pub(crate) async fn user_presence(
     State(app): State<Arc<App>>,
     caller: Caller,
     User(user): User,
+    _: CurrentData,
 ) -> Result<Json<UserBody>, Problem> {
     let presence = visible_user_presence(&app, &caller, user);
     if !presence.online && has_wildcard(&presence.id) {

@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 use crate::api::revocations::{ListedRevocation, NewRevocation, RevocationList};
 use crate::auth::TokenRules;
 use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
-use crate::http::access::{Admin, Caller};
+use crate::http::access::{Admin, Caller, CurrentData};
 use crate::http::body::Json;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::{App, ErrorCode, Problem};
@@ -89,7 +89,7 @@ pub(crate) async fn create(
 /// Lists the active revocations of tokens and subjects. Tickets aren't listed, because revoking a ticket deletes it.
 #[utoipa::path(get, path = "/revocations", operation_id = "listRevocations", tag = "access",
     responses((status = 200, description = "All revocations", body = RevocationList)))]
-pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<RevocationList> {
+pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin, _: CurrentData) -> Json<RevocationList> {
     Json(RevocationList {
         revocations: app.node.all_revocations().into_iter().rev().filter_map(to_listed_revocation).collect(),
     })

@@ -150,9 +150,9 @@ impl From<StreamSummary> for OpenStream {
         Self {
             node: None,
             id: stream.id,
-            address: stream
-                .address
-                .map(|address| Remote { address, rate_limit_ip: None, is_proxied: false }.to_string()),
+            address: stream.address.map(|address| {
+                Remote { address, rate_limit_ip: None, is_proxied: false, is_forwarded: false }.to_string()
+            }),
             user: stream.user.map(String::from),
             topics: stream.topics,
             patterns: stream.patterns,

@@ -16,7 +16,7 @@ use crate::api::topics::{NewTopic, SettingsPatch, TopicBody, TopicPage};
 use crate::api::{Object, Open};
 use crate::auth::Action;
 use crate::domain::{EndPermission, EndingChange, Pattern, Selection, SettingsChange, TopicName, TopicSettings};
-use crate::http::access::{self, Caller, Topic};
+use crate::http::access::{self, Caller, CurrentData, Topic};
 use crate::http::body::Json;
 use crate::http::path::{self, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
@@ -68,10 +68,10 @@ pub(crate) async fn list(
     State(app): State<Arc<App>>,
     requester: Requester,
     QueryString(query): QueryString<TopicsQuery>,
+    _: CurrentData,
 ) -> Result<Response, Problem> {
     let search =
         Search::new(requester.caller.visible_patterns_within(&Pattern::all())?).within(query.prefix, query.after);
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.cpu_account()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
 
@@ -133,8 +133,8 @@ pub(crate) async fn create(
 pub(crate) async fn get(
     State(app): State<Arc<App>>,
     topic: Topic<access::Inspect>,
+    _: CurrentData,
 ) -> Result<Json<TopicBody>, Problem> {
-    app.node.catch_up_for_read(app.write_deadline()).await?;
     let topic = app.node.topic_info(&topic.name).ok_or_else(Problem::topic_not_found)?;
     Ok(Json(app.topic_body(topic)))
 }
@@ -153,6 +153,7 @@ pub(crate) async fn change(
 ) -> Result<Json<TopicBody>, Problem> {
     let change = change.into();
     app.prepare_presence_log_topic(&requester, &change, Selection::topic(topic.name.clone())).await?;
+    app.node.catch_up_if_age_is_implied(&change, app.write_deadline()).await?;
     let topic = app.node.change_topic(topic.name, change, app.write_deadline()).await?;
     Ok(Json(app.topic_body_after_write(topic)))
 }
@@ -225,9 +226,7 @@ impl App {
         let subscribers = self.node.local_stream_count(&info.name);
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {
-            warning: retention
-                .age_warning(self.node.topic_defaults().retention, expiry, "maxAgeSeconds")
-                .or_else(|| self.presence_log_warning(presence_log.as_ref(), presence)),
+            warning: self.presence_log_warning(presence_log.as_ref(), presence),
             end_permission: EndPermissionBody::unless_default(permission).map(Open::Known),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     fn remote(rate_limit_ip: Option<ClientIp>, is_proxied: bool) -> Remote {
-        Remote { address: ([10, 0, 0, 1], 7).into(), rate_limit_ip, is_proxied }
+        Remote { address: ([10, 0, 0, 1], 7).into(), rate_limit_ip, is_proxied, is_forwarded: false }
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,10 +10,12 @@ mod early_heartbeats;
 mod echoes;
 mod fuzz;
 mod gaps;
+mod guests;
 mod history;
 mod http2;
 mod isolation;
 mod large_rooms;
+mod local;
 mod manual;
 mod many_topics;
 mod mercure;
@@ -26,6 +28,8 @@ mod problems;
 mod publish;
 mod quotas;
 mod random_requests;
+mod reserve;
+mod retention;
 mod revocations;
 mod senders;
 mod sockets;
@@ -185,6 +189,7 @@ fn remote(address: [u8; 4]) -> Remote {
         address: (address, 7).into(),
         rate_limit_ip: Some(ClientIp::from(IpAddr::from(address))),
         is_proxied: false,
+        is_forwarded: false,
     }
 }
 

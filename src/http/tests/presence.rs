@@ -1,11 +1,13 @@
 //! Presence: members are the users subscribed to a topic, watchers the streams that receive joins and leaves.
 
+use axum::extract::FromRequestParts;
 use serde_json::json;
 
 use super::access::{new_token, patterns, sign, with_token_rules};
 use super::*;
 use crate::auth::{TokenRules, UnsignedToken};
 use crate::domain::{JsonText, MemberData};
+use crate::http::routes::recheck_interval::{PresenceRecheck, RecheckInterval};
 
 /// Opens a stream, and reads it until it is live.
 pub(super) async fn open(api: &Api, path: &str) -> (Body, String) {
@@ -41,9 +43,13 @@ pub(super) async fn with_room() -> Api {
     api
 }
 
+async fn with_recheck(presence_recheck: PresenceRecheck) -> Api {
+    Api::with(Options { presence_recheck, ..Options::default() }).await
+}
+
 #[tokio::test]
 async fn a_presence_recheck_closes_only_the_streams_of_members_whose_clients_can_reconnect() {
-    let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
+    let api = with_recheck(PresenceRecheck::Every(Duration::from_millis(50))).await;
     for name in ["room", "plain"] {
         api.post("/topics", json!({ "name": name, "presence": name == "room" }).to_string()).await;
     }
@@ -70,7 +76,7 @@ async fn a_presence_recheck_closes_only_the_streams_of_members_whose_clients_can
 
 #[tokio::test]
 async fn a_presence_recheck_skips_a_stream_whose_reconnect_would_get_404() {
-    let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
+    let api = with_recheck(PresenceRecheck::Every(Duration::from_millis(50))).await;
     api.put("/policies/room", r#"{"presence":true,"autoCreate":true}"#).await;
     let mut spared = api.get_raw("/topics/room/sse?as=ada", None).await.into_body();
     api.put("/policies/room", r#"{"presence":true,"autoCreate":false}"#).await;
@@ -312,4 +318,29 @@ async fn requesting_presence_by_pattern_fails_and_suggests_the_presence_log() {
     }
     api.post("/topics", r#"{"name":"jobs:*","presence":true}"#).await;
     assert_eq!(api.get("/sse?presence=jobs:*").await.status, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_forwarded_stream_is_rechecked_by_default_and_the_header_can_only_shorten_the_interval() {
+    let minutes = PresenceRecheck::Every(Duration::from_secs(120));
+    for (setting, is_forwarded, header, expected) in [
+        (PresenceRecheck::BehindProxy, false, None, None),
+        (PresenceRecheck::BehindProxy, true, None, Some(50)),
+        (PresenceRecheck::BehindProxy, true, Some("10m"), Some(50)),
+        (PresenceRecheck::BehindProxy, true, Some("5s"), Some(5)),
+        (minutes, true, None, Some(120)),
+        (PresenceRecheck::Never, true, None, None),
+        (PresenceRecheck::Never, true, Some("5s"), Some(5)),
+    ] {
+        let headers: Vec<_> = header.map(|interval| ("repl-presence-recheck", interval)).into_iter().collect();
+        let (mut parts, _) = with_headers(request(Method::GET, "/sse", ""), &headers).into_parts();
+        parts.extensions.insert(Remote { is_forwarded, ..remote([192, 0, 2, 1]) });
+
+        let interval = RecheckInterval::from_request_parts(&mut parts, with_recheck(setting).await.app()).await;
+        assert_eq!(
+            interval.expect("valid").0,
+            expected.map(Duration::from_secs),
+            "{setting:?} {is_forwarded} {header:?}"
+        );
+    }
 }

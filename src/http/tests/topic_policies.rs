@@ -71,24 +71,11 @@ async fn only_admins_set_policies() {
 
 #[tokio::test]
 async fn a_policy_that_existing_topics_do_not_follow_names_the_command_that_updates_them() {
-    let api = Api::with_topics(&["room:1", "room:2"]).await;
-    assert_eq!(api.put("/policies/room:1", r#"{"presence":false}"#).await.at("/warning"), Value::Null);
+    let api = Api::with_topics(&["hall", "room:2"]).await;
+    assert_eq!(api.put("/policies/hall", r#"{"presence":false}"#).await.at("/warning"), Value::Null);
     assert_eq!(
         api.put("/policies/room:*", r#"{"presence":true,"retention":{"maxAgeSeconds":5}}"#).await.at("/warning"),
         "Existing topics, such as `room:2`, keep their settings. To update them, run \
          `repl topic set --match 'room:*' --max-age 5s --presence true`."
     );
-}
-
-#[tokio::test]
-async fn an_expiry_beyond_the_message_age_limit_causes_a_warning_only_if_that_limit_is_the_default() {
-    let api = Api::start().await;
-    for (name, settings, has_warning) in [
-        ("default", r#"{"expireAfterSeconds":100000}"#, true),
-        ("chosen", r#"{"expireAfterSeconds":100000,"retention":{"maxAgeSeconds":5}}"#, false),
-    ] {
-        let policy = api.put(&format!("/policies/{name}"), settings).await;
-        let topic = api.post("/topics", format!(r#"{{"name":"{name}"}}"#)).await;
-        assert_eq!([policy, topic].map(|response| response.at("/warning").is_string()), [has_warning; 2], "{name}");
-    }
 }

@@ -210,7 +210,6 @@ impl Node {
 
         let issued_at = auth.as_ref().and_then(|auth| auth.identity.issued_at);
         let presence = presence_user.map(|user| Box::new(self.join_topics(user, issued_at, &selection)));
-        let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
         let recheck = if presence.is_some() {
             recheck_interval.map(Recheck::after)
         } else {

@@ -29,7 +29,7 @@ pub(crate) struct StreamRequest {
     /// The versions of the member lists that the client already has, so that it only needs the changes. The version in
     /// a poll's token takes precedence.
     pub(crate) known_versions: KnownVersions,
-    /// The recheck interval that a proxy requests. It applies if `--presence-recheck` is longer or unset.
+    /// How long the stream of a member lasts at most, so that their client has to show that it is still there.
     pub(crate) recheck_interval: Option<Duration>,
     /// The poll's parameters, if the stream is a long poll.
     pub(crate) poll: Option<PollRequest>,

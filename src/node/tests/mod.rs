@@ -11,7 +11,8 @@ use tokio::time::{Instant, timeout};
 
 use super::write::WriteError;
 use super::{
-    Bootstrap, CheckpointOptions, ClusterNode, Connections, Erasure, Node, NodeSettings, Timing, TopicDefaults,
+    Bootstrap, CheckpointOptions, ClusterNode, Connections, Erasure, Node, NodeSettings, Protection, Timing,
+    TopicDefaults,
 };
 use crate::domain::{Headers, JsonText, NewMessage, TopicName};
 use crate::state::{DedupWindow, Limits, Quotas};
@@ -57,12 +58,11 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
         user_history_bytes: 1024 * 1024,
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
-        protection: crate::node::Protection::Missing,
+        protection: Protection::Waived,
         is_temporary: false,
         is_ephemeral: false,
         ephemeral_timeout: Duration::MAX,
         presence_grace: Duration::from_millis(100),
-        presence_recheck: None,
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.
         drain_window: Duration::from_secs(1),

@@ -1,7 +1,5 @@
 //! Topic policies.
 
-use std::cmp::Ordering;
-
 use crate::domain::{DefaultSettings, Ending, POLICIES_MAX, Pattern, TopicName, TopicPolicy, TopicSettings};
 use crate::state::Machine;
 use crate::state::log::{Outcome, Refusal, Reply};
@@ -62,7 +60,7 @@ impl Machine {
     /// The policy for topics of this name: the most specific one that matches.
     pub(crate) fn policy_for(&self, topic: &TopicName) -> Option<&TopicPolicy> {
         let matching = self.policies.0.values().filter(|row| row.pattern.matches(topic));
-        matching.min_by(|one, other| compare_specificity(&one.pattern, &other.pattern)).map(|row| &row.policy)
+        matching.min_by(|one, other| one.pattern.cmp_specificity(&other.pattern)).map(|row| &row.policy)
     }
 
     /// Whether exactly this pattern has a policy that is equivalent to `policy`.
@@ -89,13 +87,4 @@ impl Machine {
         let default = default.into();
         self.policy_for(name).map(|policy| policy.settings.applied_to(&default)).unwrap_or(default)
     }
-}
-
-/// Compares patterns that match the same topic: the first level that differs decides, text before `*` before `**`.
-fn compare_specificity(one: &Pattern, other: &Pattern) -> Ordering {
-    let wildcards = |pattern: &Pattern| {
-        let levels = pattern.as_str().split(':');
-        levels.map(|level| if matches!(level, "*" | "**") { level.len() } else { 0 }).collect::<Vec<_>>()
-    };
-    wildcards(one).cmp(&wildcards(other))
 }

@@ -29,7 +29,7 @@ async fn the_files_of_deleted_messages_are_removed_before_the_next_regular_check
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_running_node_that_loses_its_segments_fails_reads_until_it_repairs_them_from_its_peers() {
+async fn a_running_node_that_loses_its_segments_fails_reads_and_backups_until_it_repairs_them_from_its_peers() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let client = cluster.client.clone();
     client.ensure_topic_with_retention(cluster.url(0), "orders", 25).await;
@@ -47,10 +47,10 @@ async fn a_running_node_that_loses_its_segments_fails_reads_until_it_repairs_the
     let others = (0..3).filter(|other| *other != node).collect::<Vec<_>>();
     others.iter().for_each(|other| cluster.nodes[*other].kill());
     segments(&cluster, node).iter().for_each(|file| fs::write(file, "").expect("emptied"));
-    assert_eq!(client.get(cluster.url(node), "/topics/orders/messages").await.status, 500);
-    wait_for_finding(&client, cluster.url(node), "store_damaged", true).await;
+    assert_eq!(client.get(cluster.url(node), "/topics/orders/messages").await.status, 503);
     let (code, text) = save(&cluster).await;
     assert!(code == Some(1) && text.contains("state/segments"), "{text}");
+    wait_for_finding(&client, cluster.url(node), "store_damaged", true).await;
 
     for other in others {
         cluster.nodes[other].spawn();

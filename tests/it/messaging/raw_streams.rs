@@ -124,13 +124,11 @@ async fn a_raw_stream_reports_an_expired_token_and_gets_503_at_the_stream_limit(
 
 #[tokio::test]
 async fn an_idle_topic_ends_its_raw_streams_with_an_error_and_is_still_reported_as_ended_once_expired() {
-    let cluster = Cluster::with(1, &["--max-age", "1h"]).await;
+    let cluster = Cluster::of(1).await;
     for seconds in [json!(0), json!(86_401), json!("1")] {
         let refusal = cluster.set_answer_policy(json!({ "endAfterSeconds": seconds })).await.expect(400);
         assert!(refusal.text.contains("`endAfterSeconds` must be"), "{refusal:?}");
     }
-    let outliving = cluster.set_answer_policy(json!({ "expireAfterSeconds": 7_200 })).await.json();
-    assert!(outliving["warning"].as_str().is_some_and(|warning| warning.contains("kept for 3600 s")), "{outliving}");
     let policy = cluster.set_answer_policy(json!({ "autoCreate": true, "endAfterSeconds": 1 })).await.json();
     assert_eq!((&policy["endAfterSeconds"], &policy["warning"]), (&json!(1), &Value::Null));
 
