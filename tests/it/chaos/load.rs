@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::client::WorkloadClient;
-use super::history::History;
+use super::history::{History, Message};
 use super::publisher::{Form, Line, Publish, Publisher};
 use super::scenario::{Feature, one_of};
 use super::stalls::Activity;
@@ -43,6 +43,7 @@ pub(super) struct Load {
     publishers: Vec<Worker<Publisher>>,
     /// The number of acknowledged requests.
     acknowledged: watch::Receiver<usize>,
+    pub(super) last_acknowledged: watch::Receiver<Option<Message>>,
     burst: Arc<AtomicBool>,
 }
 
@@ -53,12 +54,14 @@ struct SteadyPublisher {
     topics: Topics,
     is_keyed: bool,
     acknowledged: watch::Sender<usize>,
+    last_acknowledged: watch::Sender<Option<Message>>,
     burst: Arc<AtomicBool>,
 }
 
 impl Load {
     pub(super) fn start(mut client: WorkloadClient, topics: &Topics) -> Self {
         let (count, acknowledged) = watch::channel(0);
+        let (last, last_acknowledged) = watch::channel(None);
         let burst = Arc::<AtomicBool>::default();
         client.context.progress.set_pending(Activity::Publishes, true);
 
@@ -69,13 +72,14 @@ impl Load {
                 name: format!("steady-{number}"),
                 topics: topics.clone(),
                 acknowledged: count.clone(),
+                last_acknowledged: last.clone(),
                 burst: Arc::clone(&burst),
             };
             Worker::start(|stop| steady.run(stop))
         };
 
         let publishers = (0..PUBLISHERS).map(start).collect();
-        Self { client, topics: topics.clone(), publishers, acknowledged, burst }
+        Self { client, topics: topics.clone(), publishers, acknowledged, last_acknowledged, burst }
     }
 
     /// Starts or ends a burst, in which publishers don't pause.
@@ -137,6 +141,7 @@ impl SteadyPublisher {
             let Some((node, message)) = self.publisher.publish(&mut publish).await else { continue };
 
             self.acknowledged.send_modify(|count| *count += 1);
+            self.last_acknowledged.send_replace(Some(message.clone()));
             context.progress.record_progress(Activity::Publishes);
             context.recorder.count_acknowledged(publish.lines.len());
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | Generating and running scenarios | [scenario], [fixed], [runner], [run], [testbed], [coverage] |
 //! | Faults | [fault], [nemesis], [ephemerals], [small_topics] |
-//! | The main workload | [load], [publisher], [subscribers], [topics] |
+//! | The main workload | [load], [publisher], [reads], [subscribers], [topics] |
 //! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [late_commands], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
 //! | Checks | [violation] lists them all. [checker], [delivery], [pattern_reader], [stalls], [quiescence], [logs] |
 //! | Rolling upgrades | [upgrade], [released_clients] |
@@ -54,6 +54,7 @@ mod pattern_reader;
 mod presence;
 mod publisher;
 mod quiescence;
+mod reads;
 mod recorder;
 mod released_clients;
 mod revocations;

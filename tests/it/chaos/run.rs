@@ -29,7 +29,7 @@ use super::testbed::Testbed;
 use super::topics::{self, Topics};
 use super::violation::Violation;
 use super::worker::Worker;
-use super::{backup, competing_writers, limits, quiescence, revocations, streamed_responses};
+use super::{backup, competing_writers, limits, quiescence, reads, revocations, streamed_responses};
 use crate::support::cluster::{Usage, with_timeout};
 
 /// The workloads of a running scenario, and the history that they record.
@@ -56,6 +56,10 @@ pub(super) async fn run_scenario(testbed: &mut Testbed) {
     testbed.start_nodes().await;
     let scenario = testbed.scenario.clone();
     let mut run = Run::start(testbed, &testbed.context()).await;
+    for node in run.client.context.nodes.clone() {
+        let reader = reads::start(run.client.fork(), node, run.load.last_acknowledged.clone());
+        run.others.push(("the last read", reader));
+    }
     let keys = scenario.key_limit.map(|limit| Keys::start(run.client.fork(), limit));
     let many_topics =
         if scenario.extra_topics > 0 { Some(ManyTopicsWorkload::start(run.client.fork()).await) } else { None };

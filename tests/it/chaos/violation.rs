@@ -11,6 +11,8 @@ pub(super) enum Violation {
     Anomaly(Anomaly),
     /// A read-your-writes violation: a node didn't have a message right after it had acknowledged it.
     NotReadable { node: String, key: String },
+    /// A voter answered a read without a message that was acknowledged before the read began.
+    StaleRead { node: String, key: String },
     /// An idempotency key was reused for a different message, and the request was not refused.
     KeyReused { key: String, status: u16 },
     /// A retry was stored as a new message, although its topic still had to remember the key.
