@@ -31,15 +31,19 @@ test('the service keeps its data from the installation of the last release to a 
     await publishAndCheckHistory('old release')
   })
 
-  await step('an upgrade asks nothing, restarts the node with its data, and warns of the ignored data-dir', async () => {
+  await step('an upgrade leaves the node running if the new release refuses its settings, and says why', async () => {
     const oldProcess = await show('MainPID')
-    await machine.run(install('new'))
+    const output = await machine.run(install('new'))
+    assert.match(output, /names \/srv\/repl, but --data-dir overrides it.*the node was not restarted/s)
+    assert.equal(await show('MainPID'), oldProcess)
+    await publishAndCheckHistory('refused upgrade')
+  })
+
+  await step('with corrected settings, the package restarts the node with its data', async () => {
+    const oldProcess = await show('MainPID')
+    await machine.run(`sed -i 's|/srv/repl|/var/lib/repl|' /etc/repl/repl.toml; dpkg --install /share/new/repl_*.deb`)
     assert.notEqual(await show('MainPID'), oldProcess)
     await publishAndCheckHistory('new release')
-
-    const warnings = await machine.waitFor('journalctl --unit repl --priority warning --output cat', /data-dir/)
-    assert.match(warnings, /^\{.*names \/srv\/repl, but --data-dir overrides it: the node keeps its data in \/var\/lib\/repl/m)
-    assert.doesNotMatch(warnings, /"INFO"/)
   })
 
   await step('the data moves to another volume', async () => {
