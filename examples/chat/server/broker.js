@@ -12,11 +12,10 @@ export class Broker {
     this.#client = createClient({url: urls, token})
   }
 
-  /** Creates a room, and its topic for typing notices, which keeps them long enough for a page that polls. No user can end either. */
+  /** Creates a room, and its topic for typing notices, which keeps them long enough for a page that polls. */
   async createRoom(room, retry = RETRY) {
-    const options = {...retry, endPermission: 'manage'}
-    await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...options, presence: true})
-    await createTopic(this.#client, `typing:${room}`, {maxAgeSeconds: 5}, options)
+    await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...retry, presence: true})
+    await createTopic(this.#client, `typing:${room}`, {maxAgeSeconds: 5}, retry)
   }
 
   close() {
