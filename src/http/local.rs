@@ -34,9 +34,9 @@ pub(super) fn check(options: &Options, request: &Request) -> Result<(), Problem>
     }
     Err(Problem::new(
         ErrorCode::LocalOnly,
-        "This node has no authentication, so it serves only its own machine, but a proxy has forwarded this request. \
-         Give the node a key for tokens (REPL_TOKEN_SECRET or --token-key-file), or start it with --insecure to let \
-         everyone read, publish and delete.",
+        "This node has no authentication, so it serves only its own machine, but this request has come through a proxy or \
+         names another host. Give the node a key for tokens (REPL_TOKEN_SECRET or --token-key-file), or start it \
+         with --insecure to let everyone read, publish and delete.",
     ))
 }
 
