@@ -1,6 +1,6 @@
 //! `repl policy`: manages topic policies.
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::{encoded, settings};
@@ -97,6 +97,12 @@ fn changed_policy(stored: PolicyBody, matches: &ArgMatches) -> anyhow::Result<Ne
         max_bytes: merged(matches, "max-bytes", limits.max_bytes, stored.retention.max_bytes),
         max_age_seconds: merged(matches, "max-age", limits.max_age_seconds, stored.retention.max_age_seconds),
     };
+    ensure!(
+        retention.max_age_seconds != Some(0),
+        "the policy has a maximum age of 0, which can't be saved again: add `--reset max-age`, and `--max-messages 0` \
+         to keep no messages"
+    );
+
     let end_permission = given.end_permission.map(Open::Known);
     let end_permission = match merged(matches, "end-permission", end_permission, stored.end_permission) {
         Some(Open::Known(permission)) => Some(permission),
