@@ -63,9 +63,15 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             return Ok(output::choose(matches, &page, || table(&policies)));
         }
         "set" => {
-            let body = match stored_policy(&route()?, client).await? {
-                Some(stored) => changed_policy(stored, matches)?,
-                None => new_policy(matches),
+            let body = match client.fetch(Method::GET, &route()?, Idempotent::YES, |request| request).await {
+                Ok((stored, _)) => changed_policy(stored, matches)?,
+                // With `--reset`, the pattern is mistyped, and a new policy would hide a less specific one.
+                Err(ClientError::Problem { code, .. })
+                    if code == "policy-not-found" && !matches.contains_id("reset") =>
+                {
+                    new_policy(matches)
+                }
+                Err(error) => return Err(error.into()),
             };
             client.fetch(Method::PUT, &route()?, Idempotent::YES, |request| request.json(&body)).await?
         }
@@ -78,14 +84,6 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 
     settings::warn("policy", policy.warning.as_deref());
     Ok(output::choose(matches, &json, || table(&[policy])))
-}
-
-async fn stored_policy(route: &str, client: &Client) -> Result<Option<PolicyBody>, ClientError> {
-    match client.fetch(Method::GET, route, Idempotent::YES, |request| request).await {
-        Ok((policy, _)) => Ok(Some(policy)),
-        Err(ClientError::Problem { code, .. }) if code == "policy-not-found" => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 /// The body that replaces a policy: the given settings, and the stored ones that are neither given nor reset.

@@ -25,4 +25,8 @@ async fn policy_set_changes_only_the_given_settings_and_can_reset_one() {
     let expected =
         json!({ "pattern": "room:*", "retention": { "maxMessages": 7 }, "presence": true, "autoCreate": true });
     assert_eq!(set(&["--reset=max-age,end-permission", "--end-after=never"]).await, expected);
+
+    let (code, _) = run(repl(cluster.url(0), &["policy", "set", "rooms:*", "--reset=max-age"])).await;
+    assert_ne!(code, Some(0));
+    cluster.client.get(cluster.url(0), "/policies/rooms:*").await.expect(404);
 }
