@@ -120,8 +120,10 @@ async fn a_receiver_that_is_down_later_gets_the_messages_that_their_topic_has_ev
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;
     cluster.client.ensure_topic_with_retention(cluster.url(0), "orders:0", 1).await;
+    publish(&cluster, 0, [0].into_iter()).await;
+    receiver.wait_for(0).await;
     receiver.answer_with(|_| 502);
-    publish(&cluster, 0, [0, 3, 6].into_iter()).await;
+    publish(&cluster, 0, [3, 6].into_iter()).await;
 
     // Only a receiver that counts as down is probed with an empty batch.
     receiver.wait_until_refused(|body| *body == json!({ "messages": [] })).await;
