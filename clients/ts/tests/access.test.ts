@@ -62,11 +62,11 @@ test('subscriptions that the token does not allow are denied, and the others con
   const client = startClient(node, sign({subscribe: ['news:*'], publish: ['news:1']}))
   const errors: Record<string, unknown> = {}
   const seen: unknown[] = []
-  for (const topic of ['news:1', 'inbox:7', 'public:x']) {
+  for (const topic of ['news:1', 'inbox:7', 'private']) {
     client.subscribe(topic, ({value}) => seen.push(value), {onError: (error) => (errors[topic] = error)})
   }
   await until('two refusals', () => Object.keys(errors).length === 2)
-  expect(errors).toMatchObject({'inbox:7': {code: 'forbidden', status: 403}, 'public:x': {code: 'forbidden'}})
+  expect(errors).toMatchObject({'inbox:7': {code: 'forbidden', status: 403}, private: {code: 'forbidden'}})
   await until('a live stream', () => client.state.kind === 'live')
   await client.publish('news:1', 'for all')
   await until('the message', () => seen.length === 1)

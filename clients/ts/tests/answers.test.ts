@@ -565,7 +565,7 @@ test('a piece whose retry is refused for its token is not taken for that of anot
   let posts = 0
   const client = createClient({
     url: node.url,
-    token: sign({publish: ['answer'], subscribe: ['answer']}),
+    token: sign({publish: ['answer'], subscribe: ['answer'], service: true}),
     async fetch(url, init) {
       if (init?.method !== 'POST' || ++posts > 2) return fetch(url, init)
       if (posts === 2) return fetch(url, {...init, headers: {...init.headers, Authorization: 'Bearer wrong'}})

@@ -144,9 +144,11 @@ test.skipIf(skipWithout('nginx'))(
 test('runaway users leave room for all others, also through a failover', async () => {
   const runaways = Math.ceil(USERS / 50)
   // Each of the three nodes grants the quotas once, and the fourth share is for the ordinary users.
+  const topics = runaways * 3 * 10 + USERS
+  const backendsReserve = Math.ceil(topics / 9)
   const nodes = await startNodesWithAuth(
     ...['--inboxes', '--max-daily-bytes-per-user', '200KB', '--max-daily-topics-per-user', '10'],
-    ...['--max-total-bytes', `${runaways * 4 * 200}KB`, '--max-topics', `${runaways * 3 * 10 + USERS}`],
+    ...['--max-total-bytes', `${runaways * 4 * 200}KB`, '--max-topics', `${topics + backendsReserve}`],
   )
   const urls = nodes.map(({url}) => url)
   const flood = async (url: string, user: number): Promise<void> => {

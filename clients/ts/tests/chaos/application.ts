@@ -45,7 +45,7 @@ export class Application {
 
   sign(options: {seconds?: number; secret?: string} = {}): string {
     const token = sign(
-      {publish: ['**'], subscribe: ['**']},
+      {publish: ['**'], subscribe: ['**'], manage: ['**']},
       {sub: 'user', seconds: this.#world.tokenSeconds, ...options},
     )
     this.tokens.push(token)

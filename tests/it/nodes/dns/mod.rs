@@ -181,7 +181,7 @@ async fn cli_commands_and_auth_calls_wait_for_slow_dns_and_auth_calls_use_no_sta
 
         let server = format!("http://{}:7375", NAMES[0]);
         let mut open = Cluster::without_nodes(&["--auto-create", "--listen", "127.0.0.1:7375", "--advertise", &server]);
-        open.add(&["--bootstrap"]).await;
+        open.add(&["--bootstrap", "--insecure"]).await;
         let published = run_command(repl(&["pub", "orders", "1", "--server", &server])).await;
         assert!(published.status.success(), "{published:?}");
 
