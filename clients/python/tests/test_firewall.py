@@ -68,9 +68,9 @@ def test_the_messages_of_one_call_fail_together(node, topic):
 
 
 def test_a_pipe_stores_nothing_after_a_rejected_piece(connect, node, topic):
-    with firewall(node) as url, pytest.raises(RefusedError, match="status-403") as refusal:
+    with firewall(node) as url, pytest.raises(RefusedError, match="status-403"):
         connect(url).pipe(topic, [0, 1, "attack", 3])
-    assert node.outcome(topic) == ([0, 1], str(refusal.value))
+    assert node.outcome(topic) == ([0, 1], "The writer has failed.")
 
 
 def test_a_rejected_topic_fails_only_its_subscription(connect, node, topic):
