@@ -69,15 +69,21 @@ for (const [name, {port, wrap}] of Object.entries(PROXIES)) {
 const ALL_PROXIES = {addresses: [ADA], skip: Object.keys(PROXIES).map(skipWithout).find(Boolean) ?? false}
 
 testInOwnNetwork('behind each proxy, a phone that loses its network goes offline', ALL_PROXIES, async (t) => {
-  const node = await Broker.start(t, '--presence-grace', '100ms', '--keep-alive', '500ms')
-  await node.send('POST', '/topics', {name: 'room', presence: true})
-  const members = async () => (await node.get('/topics/room/presence')).members.map(({id}) => id)
-  const replacements = {7375: node.port, 7385: node.port, 7395: node.port, '50s': '5s', '30s': '1s'}
-  const urls = await Promise.all(Object.entries(PROXIES).map(async ([name, {port, wrap}]) => {
-    const settings = configurationOf(name)
-    return `${await startProxy(t, name, wrap(substitute(settings, replacements)), port)}/sse?topic=room&as=${name}`
+  const phones = await Promise.all(Object.entries(PROXIES).map(async ([name, {port, wrap}]) => {
+    // HAProxy detects the loss itself. For the others, the test shortens the default of 50 s.
+    const recheck = ['--presence-recheck', name === 'haproxy' ? 'never' : '5s']
+    const node = await Broker.start(t, '--insecure', ...recheck, '--presence-grace', '100ms', '--keep-alive', '500ms')
+    await node.send('POST', '/topics', {name: 'room', presence: true})
+    const replacements = {7375: node.port, 7385: node.port, 7395: node.port, '30s': '1s'}
+    const proxy = await startProxy(t, name, wrap(substitute(configurationOf(name), replacements)), port)
+    return {node, url: `${proxy}/sse?topic=room&as=${name}`}
   }))
-  const streams = await Promise.all(urls.map((url) => send(url, ADA)))
+  const members = async () => {
+    const lists = await Promise.all(phones.map(({node}) => node.get('/topics/room/presence')))
+    return lists.flatMap(({members}) => members.map(({id}) => id)).sort()
+  }
+
+  const streams = await Promise.all(phones.map(({url}) => send(url, ADA)))
   await untilEqual('the members', members, ['caddy', 'haproxy', 'nginx'])
   execFileSync('ip', ['address', 'delete', `${ADA}/32`, 'dev', 'lo'])
   await untilEqual('the members', members, []).finally(() => streams.forEach((stream) => stream.destroy()))
