@@ -83,8 +83,12 @@ impl Config {
     /// The service would ignore a configured data directory. Or a new node would write to a path that contains an
     /// unexpanded variable or `~`. A node that already has data only gets a warning for that.
     pub(crate) fn check_paths(&self) -> Result<(), ConfigError> {
+        // The package's own settings name the service's directory, and a flag may point to a mounted copy of it.
+        let setting = Setting::of("data_dir");
+        let is_service_dir = |path: &str| Path::new(path) == Path::new("/").join(SERVICE_DATA_DIR);
         if self.data_dir.ends_with(SERVICE_DATA_DIR)
-            && self.sources.origin(Setting::of("data_dir")) == Origin::Flag
+            && self.sources.origin(setting) == Origin::Flag
+            && !self.sources.overridden(setting).all(|(_, path)| is_service_dir(path))
             && let Some(conflict) = self.overridden_data_dirs().next()
         {
             return Err(ConfigError::ServiceDataDir { conflict });

@@ -582,7 +582,9 @@ fn the_service_refuses_settings_that_name_another_data_directory() {
         let error = try_load(file, &format!("{variable} --data-dir=/var/lib/repl")).expect_err("it would start empty");
         assert!(error.contains("names /srv/repl") && error.contains("mount your volume"), "{error}");
     }
-    settings("data-dir = '/var/lib/repl'", "--data-dir=/var/lib/repl");
+    for flag in ["--data-dir=/var/lib/repl", "--data-dir=/mnt/snapshot/var/lib/repl"] {
+        settings("data-dir = '/var/lib/repl'", flag);
+    }
 }
 
 #[test]
