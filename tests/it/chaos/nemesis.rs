@@ -301,7 +301,7 @@ impl<'a> Nemesis<'a> {
     /// of the node is started with the damage, and the node itself gets the intact file back.
     async fn try_damaged_copy(&mut self, Damaged { node, file, intact, .. }: &Damaged) {
         let directory = TempDir::new().expect("a directory");
-        let mut copy = Node::new(directory.path(), &[]);
+        let mut copy = Node::new(directory.path(), &["--insecure"]);
         copy.set_program(&self.testbed.program);
         copy_dir(&self.node(*node).data_dir(), &copy.data_dir());
 
