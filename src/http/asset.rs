@@ -3,8 +3,10 @@
 //! A release build embeds the files. A debug build reads them from the source tree, so that editing one needs no
 //! rebuild.
 
-use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::{fs, io};
+
+use parking_lot::Mutex;
 
 use super::Problem;
 
@@ -22,26 +24,33 @@ pub(super) struct Picture {
 }
 
 impl Asset {
-    pub(super) fn read(self) -> Result<Cow<'static, str>, Problem> {
+    pub(super) fn read(self) -> Result<&'static str, Problem> {
         if !cfg!(debug_assertions) {
-            return Ok(Cow::Borrowed(self.0));
+            return Ok(self.0);
         }
-        fs::read_to_string(self.0).map(Cow::Owned).map_err(|error| unreadable_file_problem(self.0, &error))
+        str::from_utf8(read_source_file(self.0)?).map_err(|error| Problem::internal(&error))
     }
 }
 
 impl Picture {
-    pub(super) fn read(self) -> Result<Cow<'static, [u8]>, Problem> {
+    pub(super) fn read(self) -> Result<&'static [u8], Problem> {
         if !cfg!(debug_assertions) {
-            return Ok(Cow::Borrowed(self.embedded));
+            return Ok(self.embedded);
         }
-        let path = format!("{}/{}", env!("CARGO_MANIFEST_DIR"), self.file);
-        fs::read(&path).map(Cow::Owned).map_err(|error| unreadable_file_problem(&path, &error))
+        read_source_file(&format!("{}/{}", env!("CARGO_MANIFEST_DIR"), self.file))
     }
 }
 
-fn unreadable_file_problem(path: &str, error: &io::Error) -> Problem {
-    Problem::internal(&io::Error::other(format!("a debug build needs {path}: {error}")))
+/// Keeps each version of a file forever. Responses thus share it, as in a release build, and an unread one holds no copy.
+fn read_source_file(path: &str) -> Result<&'static [u8], Problem> {
+    static VERSIONS: Mutex<BTreeSet<&[u8]>> = Mutex::new(BTreeSet::new());
+
+    let unreadable = |error| Problem::internal(&io::Error::other(format!("a debug build needs {path}: {error}")));
+    let bytes = fs::read(path).map_err(unreadable)?;
+    let mut versions = VERSIONS.lock();
+    let version = versions.get(bytes.as_slice()).copied().unwrap_or_else(|| bytes.leak());
+    versions.insert(version);
+    Ok(version)
 }
 
 /// The [`Asset`] at a path from the root of the repository. The path may be given in parts.

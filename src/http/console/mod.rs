@@ -57,7 +57,7 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
 async fn home(headers: HeaderMap) -> Result<Response, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let response = if accept.contains("text/html") {
-        html_response(HOME.read()?.into_owned(), std::iter::empty())
+        html_response(HOME.read()?.to_owned(), std::iter::empty())
     } else {
         Redirect::to("console").into_response()
     };
@@ -70,7 +70,7 @@ async fn history(State(app): State<Arc<App>>, _: Admin) -> Json<History> {
 
 async fn page(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Problem> {
     let text = HTML.read()?;
-    let text = if uri.path().ends_with('/') { text.replace("\"./", "\"../") } else { text.into_owned() };
+    let text = if uri.path().ends_with('/') { text.replace("\"./", "\"../") } else { text.to_owned() };
 
     // If the node requires tokens, this public page must not reveal the addresses of other nodes, and the token that
     // the user enters must not be sent to them.

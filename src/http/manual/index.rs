@@ -27,7 +27,7 @@ pub(super) fn sections() -> Result<Vec<Section>, Problem> {
     let mut sections = Vec::new();
     for chapter in CHAPTERS {
         for page in chapter.pages.iter().filter(|page| !page.name.is_empty()) {
-            sections.extend(page_sections(chapter, page, &page.text.read()?));
+            sections.extend(page_sections(chapter, page, page.text.read()?));
         }
     }
     sections.retain(|section| !section.text.is_empty() || !section.code.is_empty());

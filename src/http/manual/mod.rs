@@ -81,7 +81,7 @@ fn serve_page_or_asset(name: &str) -> Result<Response, Problem> {
 }
 
 fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
-    Ok(page::html(page, &page.text.read()?, root).into())
+    Ok(page::html(page, page.text.read()?, root).into())
 }
 
 fn html_response(html: Bytes) -> Response {
