@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -15,12 +14,11 @@ use tracing::debug;
 
 use super::call_error::{CallError, NotSent, Unanswered};
 use super::calls::{Call, CallResult, Calls, Expired};
-use super::dial::{Socket, dial};
+use super::dial::dial;
 use super::endpoint::{Endpoint, Target};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
-use super::handshake::FrameMacs;
 use super::last_contact::ContactRecorder;
-use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError};
+use super::link::{FrameReader, InFlightBytes, Link, LinkError};
 use super::send_gate::SendGate;
 
 /// A client for one node and channel (traffic class). Cheap to clone; dropping the last clone disconnects.
@@ -186,19 +184,10 @@ async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationT
 
     let error = match close.run_until_cancelled(dial(&params.local, &params.target)).await {
         None => LinkError::Released, // Closed by this side.
-        Some(Ok((socket, macs))) => {
+        Some(Ok(link)) => {
             debug!(peer, ?channel, "connected");
             let last_contact = params.local.last_contact.recorder(params.target.node);
-            match socket {
-                Socket::Plain(socket) => {
-                    let (read, write) = socket.into_split();
-                    exchange(read, write, macs, last_contact, &calls, &close).await
-                }
-                Socket::Tls(socket) => {
-                    let (read, write) = tokio::io::split(socket);
-                    exchange(read, write, macs, last_contact, &calls, &close).await
-                }
-            }
+            exchange(link, last_contact, &calls, &close).await
         }
         Some(Err(error)) => {
             debug!(peer, ?channel, error = &error as &dyn Error, "no connection");
@@ -216,23 +205,21 @@ async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationT
 
 /// Sends calls and receives responses until the connection ends.
 pub(super) async fn exchange(
-    read: impl AsyncRead + Unpin,
-    write: impl AsyncWrite + Unpin,
-    macs: FrameMacs,
+    link: Link,
     last_contact: ContactRecorder,
     calls: &Calls,
     close: &CancellationToken,
 ) -> LinkError {
-    let sending = FrameWriter::new(write, macs.sending).run(calls);
+    let (reader, writer) = link.split(last_contact);
     tokio::select! {
-        error = receive(FrameReader::new(read, macs.receiving, last_contact), calls) => error,
-        ended = sending => ended.err().unwrap_or(LinkError::Closed),
+        error = receive(reader, calls) => error,
+        ended = writer.run(calls) => ended.err().unwrap_or(LinkError::Closed),
         () = calls.unresponsive() => LinkError::Unresponsive,
         () = close.cancelled() => LinkError::Released,
     }
 }
 
-async fn receive<R: AsyncRead + Unpin>(mut reader: FrameReader<R>, calls: &Calls) -> LinkError {
+async fn receive(mut reader: FrameReader, calls: &Calls) -> LinkError {
     loop {
         match reader.next().await {
             Ok(Frame::Response { id, payload }) => calls.complete(id, Ok(payload)),

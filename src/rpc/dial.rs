@@ -16,8 +16,9 @@ use tokio::time::timeout;
 
 use super::call_error::ConnectError;
 use super::endpoint::{Channel, Endpoint, Target, host};
-use super::handshake::{self, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError};
-use crate::{dns, tls};
+use super::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError};
+use super::link::{Link, Socket};
+use crate::dns;
 
 /// Timeout of a TCP connect to all addresses of a name, not counting the DNS lookup. A round trip between nodes takes
 /// milliseconds; a machine that needs longer is probably off, and the caller has other nodes to ask.
@@ -27,14 +28,8 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
-/// The socket of a connection, with TLS or without.
-pub(super) enum Socket {
-    Plain(TcpStream),
-    Tls(Box<tls::Stream>),
-}
-
 /// Connects to `target`, and performs the handshake.
-pub(super) async fn dial(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs), ConnectError> {
+pub(super) async fn dial(local: &Endpoint, target: &Target) -> Result<Link, ConnectError> {
     let lookup = dns::look_up(&target.address);
     if local.cluster.is_some()
         && lookup.prompt_addresses().await.is_err()
@@ -58,7 +53,7 @@ async fn dial_last_addresses(
     local: &Endpoint,
     target: &Target,
     addresses: &[SocketAddr],
-) -> Result<(Socket, FrameMacs), ConnectError> {
+) -> Result<Link, ConnectError> {
     // A single node rejects writes if another cluster calls it as one of its members. So a first handshake, which names
     // neither the caller nor the callee, checks only that the callee belongs to this cluster.
     let probe = connect(addresses).await?;
@@ -108,21 +103,15 @@ async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Performs the handshakes of TLS and of the peer protocol. The certificate must match the target's host, whichever
 /// address `stream` is connected to.
-async fn shake_hands(
-    mut stream: TcpStream,
-    local: &Endpoint,
-    target: &Target,
-) -> Result<(Socket, FrameMacs), ConnectError> {
-    let Some(tls) = &local.tls else {
-        let macs = handshake::initiate(&mut stream, local, target.channel(), target.node).await?;
-        return Ok((Socket::Plain(stream), macs));
+async fn shake_hands(stream: TcpStream, local: &Endpoint, target: &Target) -> Result<Link, ConnectError> {
+    let socket: Socket = match &local.tls {
+        None => Box::new(stream),
+        Some(tls) => {
+            let connecting = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.connect(stream, host(&target.address)))).await;
+            Box::new(connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map_err(HandshakeError::Tls)?)
+        }
     };
-
-    let connecting = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.connect(stream, host(&target.address)))).await;
-    let connected = connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
-    let mut stream = Box::new(connected.map_err(HandshakeError::Tls)?);
-    let macs = handshake::initiate(&mut stream, local, target.channel(), target.node).await?;
-    Ok((Socket::Tls(stream), macs))
+    Ok(handshake::initiate(socket, local, target.channel(), target.node).await?)
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use super::clear_text::ClearTextPeers;
 use super::last_contact::LastContact;
 use super::secret::Secret;
 use crate::domain::NodeId;
@@ -19,8 +20,8 @@ pub struct Endpoint {
     pub cluster: Option<Uuid>,
     /// This node's id, or `None` until it has joined a cluster.
     pub node: Option<NodeId>,
-    /// With a secret, both sides of every connection prove that they know it, and every frame is authenticated. Without
-    /// it and without TLS, anyone who reaches the peer port is a peer.
+    /// With a secret, both sides of every connection prove that they know it, and every frame is encrypted. Without it
+    /// and without TLS, anyone who reaches the peer port is a peer.
     pub secret: Option<Secret>,
     /// With certificates, connections are encrypted, and both sides prove who they are. Can be combined with a secret.
     pub tls: Option<MutualTls>,
@@ -28,10 +29,18 @@ pub struct Endpoint {
     pub given_up: Arc<AtomicU64>,
     /// When something was last received from each node.
     pub last_contact: LastContact,
+    pub clear_text_peers: ClearTextPeers,
     /// Runs every task of a connection, so that stopping can wait for them.
     pub tasks: TaskTracker,
     /// Closes all connections.
     pub stop: CancellationToken,
+}
+
+impl Endpoint {
+    /// Whether the handshake has to start TLS. With certificates, a connection is already encrypted by then.
+    pub(super) fn wants_encryption(&self) -> bool {
+        self.secret.is_some() && self.tls.is_none()
+    }
 }
 
 /// Which node to call, and what for.

@@ -4,7 +4,7 @@
 //! magic u8 | type u8 | kind u8 | id u64 | timeout in ms u32 | payload length u32 | payload | tag, 16 bytes
 //! ```
 //!
-//! Numbers are big-endian. The tag (an HMAC) is present if the nodes share a secret.
+//! Numbers are big-endian. The tag (an HMAC) is present if the nodes share a secret, unless their handshake has started TLS.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;

@@ -8,13 +8,18 @@
 //!                                             ←  finished: outcome, proof
 //! ```
 //!
-//! A proof is the HMAC of a label, the hello and the challenge, so it is valid only for this connection, this direction
-//! and exactly these claims. The secret itself is never sent. The caller proves first, so an unauthenticated caller
+//! Nodes that have a secret but no certificates encrypt everything after the challenge: the hello offers that, and the
+//! challenge agrees. The *callee* is the TLS client, and the caller has a [`ThrowawayKey`]. The flights of TLS thus travel
+//! with the last three messages, and add no round trip to a failover. No TLS key depends on the secret, so a secret that
+//! leaks doesn't decrypt recorded traffic.
+//!
+//! A proof is the HMAC of a label, the hello, the challenge and that key, so it is valid only for this connection, this
+//! direction and exactly these claims. The secret itself is never sent. The caller proves first, so an unauthenticated caller
 //! learns only whether there is a secret, not even the cluster's id. The callee's proof covers what it says *after*
 //! the caller's proof (another cluster, another node). A man in the middle could forge earlier refusals, but could just as
 //! well cut the connection.
 //!
-//! Without a secret the messages are the same, with a well-known key, and frames have no tags.
+//! Without a secret the messages are the same, with a well-known key.
 
 use std::future::pending;
 use std::io;
@@ -26,14 +31,15 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::endpoint::{Channel, Endpoint};
-use super::hello::{Challenge, Finished, HandshakeOutcome, Hello, MAGIC, PREFIX_BYTES, VERSION, encode_outcome};
+use super::hello::{Challenge, Finished, HandshakeOutcome, Hello, MAGIC, PREFIX_BYTES, VERSION};
 use super::last_contact::Sighting;
-use super::mac::{FrameMac, MacKey};
+use super::link::{Link, Socket};
 use super::refusal::Refusal;
+use super::transcript::{Side, Transcript};
 use crate::domain::NodeId;
-use crate::tls;
+use crate::tls::{self, ThrowawayKey};
 
-/// Timeout of a handshake. It takes two round trips and four hashes; the rest is for a busy machine.
+/// Timeout of a handshake. It takes two round trips and a key exchange; the rest is for a busy machine.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a handshake failed.
@@ -53,6 +59,9 @@ pub enum HandshakeError {
     /// One side doesn't trust the other's certificate, or doesn't use TLS.
     #[error("no TLS connection with the other side: both need a certificate from the same CA (--peer-tls-ca)")]
     Tls(#[source] io::Error),
+    /// TLS failed between nodes that have no certificates, so no setting is at fault.
+    #[error("the encrypted handshake was altered on its way: check the proxies and firewalls between the nodes")]
+    Altered(#[source] io::Error),
     #[error("the other side did not finish the handshake within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Timeout,
     #[error("the connection failed during the handshake")]
@@ -115,99 +124,113 @@ pub(crate) enum Callers {
     Joining,
 }
 
-/// The MACs for the frames of a connection, one per direction, if the nodes share a secret.
-pub(super) struct FrameMacs {
-    pub(super) sending: Option<FrameMac>,
-    pub(super) receiving: Option<FrameMac>,
-}
-
 /// Performs the caller's side of the handshake.
 pub(super) async fn initiate(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    socket: Socket,
     local: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
-) -> Result<FrameMacs, HandshakeError> {
-    timeout(HANDSHAKE_TIMEOUT, initiate_without_timeout(stream, local, channel, to))
-        .await
-        .unwrap_or(Err(HandshakeError::Timeout))
+) -> Result<Link, HandshakeError> {
+    run(local, Box::pin(initiate_without_timeout(socket, local, channel, to))).await
 }
 
 /// Performs the callee's side of the handshake. `certificate_matches` checks the caller's certificate against a node's
 /// address.
 pub(super) async fn accept(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    socket: Socket,
     local: &Endpoint,
     callers: Callers,
     certificate_matches: impl Fn(NodeId) -> bool,
-) -> Result<(PeerHello, FrameMacs), HandshakeError> {
-    timeout(HANDSHAKE_TIMEOUT, accept_without_timeout(stream, local, callers, certificate_matches))
-        .await
-        .unwrap_or(Err(HandshakeError::Timeout))
+) -> Result<(PeerHello, Link), HandshakeError> {
+    run(local, Box::pin(accept_without_timeout(socket, local, callers, certificate_matches))).await
+}
+
+/// Runs one side of a handshake within its timeout. `side` should be boxed, since the state of TLS makes it large.
+async fn run<T>(local: &Endpoint, side: impl Future<Output = Result<T, HandshakeError>>) -> Result<T, HandshakeError> {
+    match timeout(HANDSHAKE_TIMEOUT, side).await {
+        Ok(Err(HandshakeError::Tls(error))) if local.wants_encryption() => Err(HandshakeError::Altered(error)),
+        Ok(result) => result,
+        Err(_) => Err(HandshakeError::Timeout),
+    }
 }
 
 async fn initiate_without_timeout(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    mut socket: Socket,
     local: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
-) -> Result<FrameMacs, HandshakeError> {
-    let hello = Hello::new(local.secret.is_some(), channel, local.cluster, local.node, to).encode();
-    stream.write_all(&hello).await?;
+) -> Result<Link, HandshakeError> {
+    let hello = Hello::new(local, channel, to).encode();
+    send(&mut socket, &hello).await?;
 
-    let callee_version = version(read(stream).await?)?;
+    let callee_version = version(read(&mut socket).await?)?;
     if callee_version != VERSION {
         return Err(HandshakeError::Refused(Refusal::Version { called: callee_version }));
     }
-    let rest: [u8; Challenge::REST_BYTES] = read(stream).await?;
-    let challenge = Challenge::decode(&rest).ok_or(HandshakeError::Foreign)?;
+    let challenge = Challenge::decode(&read(&mut socket).await?).ok_or(HandshakeError::Foreign)?;
     challenge.outcome.map_err(HandshakeError::Refused)?;
 
-    let transcript = Transcript::new(local, &hello, &challenge);
-    stream.write_all(&transcript.caller_proof()).await?;
+    let mut transcript = Transcript::new(local, &hello, &challenge);
+    if local.wants_encryption() && challenge.agrees_to_encrypt() {
+        let key = ThrowawayKey::generate();
+        transcript.bind_to_tls_key(key.public());
+        socket = Box::new(key.accept(socket, &transcript.caller_proof()).await?);
+    } else {
+        send(&mut socket, &transcript.caller_proof()).await?;
+    }
 
-    let finished = Finished::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
+    let finished = Finished::decode(&read(&mut socket).await?).ok_or(HandshakeError::Foreign)?;
     // Verify the callee's proof, unless it reports that the secrets differ. In that case it can't have a valid proof.
     if finished.outcome != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&finished) {
         return Err(HandshakeError::Impostor);
     }
     finished.outcome.map_err(HandshakeError::Refused)?;
-    Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLEE_FRAMES))
+
+    if let Some(node) = to.filter(|_| local.wants_encryption()) {
+        local.clear_text_peers.record(node, challenge.agrees_to_encrypt());
+    }
+    Ok(transcript.into_link(socket, Side::Caller))
 }
 
 async fn accept_without_timeout(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    mut socket: Socket,
     local: &Endpoint,
     callers: Callers,
     certificate_matches: impl Fn(NodeId) -> bool,
-) -> Result<(PeerHello, FrameMacs), HandshakeError> {
-    let prefix = read(stream).await?;
+) -> Result<(PeerHello, Link), HandshakeError> {
+    let prefix = read(&mut socket).await?;
     if HTTP_METHODS.iter().any(|method| prefix.starts_with(method)) {
-        send_and_close(stream, HTTP_RESPONSE.as_bytes()).await;
+        send_and_close(&mut socket, HTTP_RESPONSE.as_bytes()).await;
         return Err(HandshakeError::Foreign);
     }
     if version(prefix)? != VERSION {
         let refusal = Refusal::Version { called: VERSION };
-        return Err(refuse(stream, &Challenge::new(Err(refusal)).encode(), refusal).await);
+        return Err(refuse(&mut socket, &Challenge::new(Err(refusal)).encode(), refusal).await);
     }
 
-    let rest: [u8; Hello::REST_BYTES] = read(stream).await?;
+    let rest: [u8; Hello::REST_BYTES] = read(&mut socket).await?;
     let hello = Hello::decode(&rest);
     let channel = match check_hello(local, &hello) {
         Ok(channel) => channel,
-        Err(refusal) => return Err(refuse(stream, &Challenge::new(Err(refusal)).encode(), refusal).await),
+        Err(refusal) => return Err(refuse(&mut socket, &Challenge::new(Err(refusal)).encode(), refusal).await),
     };
     if callers == Callers::Joining && channel != Channel::Join {
         return pending().await;
     }
 
-    let challenge = Challenge::new(Ok(()));
-    stream.write_all(&challenge.encode()).await?;
+    let encrypts = local.wants_encryption() && hello.offers_encryption;
+    let challenge = if encrypts { Challenge::agreeing_to_encrypt() } else { Challenge::new(Ok(())) };
+    send(&mut socket, &challenge.encode()).await?;
+
+    let mut transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
+    if encrypts {
+        let (encrypted, key) = ThrowawayKey::connect(socket).await?;
+        transcript.bind_to_tls_key(&key);
+        socket = Box::new(encrypted);
+    }
 
     let certificate_matches = hello.from.is_none_or(certificate_matches);
-    let transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
-    let proof: [u8; 32] = read(stream).await?;
-    let finished = if transcript.verify_caller(&proof) {
+    let finished = if transcript.verify_caller(&read(&mut socket).await?) {
         transcript.finished(check_caller(local, channel, &hello, certificate_matches))
     } else {
         // Send no proof: the caller could use it to brute-force the secret offline.
@@ -224,12 +247,12 @@ async fn accept_without_timeout(
         {
             local.last_contact.record_sighting(Sighting::Call(caller), cluster);
         }
-        return Err(refuse(stream, &finished.encode(), refusal).await);
+        return Err(refuse(&mut socket, &finished.encode(), refusal).await);
     }
 
-    stream.write_all(&finished.encode()).await?;
-    let macs = transcript.frame_macs(local, Transcript::CALLEE_FRAMES, Transcript::CALLER_FRAMES);
-    Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
+    send(&mut socket, &finished.encode()).await?;
+    let caller = PeerHello::new(channel, hello.cluster, hello.from, certificate_matches);
+    Ok((caller, transcript.into_link(socket, Side::Callee)))
 }
 
 /// The checks before authentication. Their refusals reveal nothing confidential.
@@ -261,18 +284,14 @@ fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_m
 }
 
 /// Sends the refusal and lets the caller read it.
-async fn refuse(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    message: &[u8],
-    refusal: Refusal,
-) -> HandshakeError {
-    send_and_close(stream, message).await;
+async fn refuse(socket: &mut Socket, message: &[u8], refusal: Refusal) -> HandshakeError {
+    send_and_close(socket, message).await;
     HandshakeError::Refused(refusal)
 }
 
-async fn send_and_close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), message: &[u8]) {
-    if stream.write_all(message).await.is_ok() {
-        lingering_close(stream).await;
+async fn send_and_close(socket: &mut Socket, message: &[u8]) {
+    if send(socket, message).await.is_ok() {
+        lingering_close(socket).await;
     }
 }
 
@@ -314,49 +333,13 @@ fn version(prefix: [u8; PREFIX_BYTES]) -> Result<u8, HandshakeError> {
     }
 }
 
-async fn read<const N: usize>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<[u8; N]> {
+async fn read<const N: usize>(socket: &mut Socket) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    stream.read_exact(&mut bytes).await?;
+    socket.read_exact(&mut bytes).await?;
     Ok(bytes)
 }
 
-/// The hello and the challenge of a handshake, and the secret's key. The proofs and the frame keys derive from them.
-struct Transcript {
-    key: MacKey,
-    messages: Vec<u8>,
-}
-
-impl Transcript {
-    // These labels begin the HMAC's input. None is a prefix of another, so each HMAC is valid for one purpose only.
-    const CALLER_PROOF: &[u8] = b"caller proof";
-    const CALLEE_PROOF: &[u8] = b"called proof";
-    const CALLER_FRAMES: &[u8] = b"caller frames";
-    const CALLEE_FRAMES: &[u8] = b"called frames";
-
-    fn new(local: &Endpoint, hello: &[u8], challenge: &Challenge) -> Self {
-        let key = local.secret.as_ref().map_or_else(|| MacKey::new(b""), |secret| secret.key().clone());
-        Self { key, messages: [hello, &challenge.encode()].concat() }
-    }
-
-    fn caller_proof(&self) -> [u8; 32] {
-        self.key.tag(&[Self::CALLER_PROOF, &self.messages])
-    }
-
-    fn verify_caller(&self, proof: &[u8; 32]) -> bool {
-        self.key.verifies(&[Self::CALLER_PROOF, &self.messages], proof)
-    }
-
-    fn finished(&self, outcome: HandshakeOutcome) -> Finished {
-        Finished { outcome, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_outcome(outcome)]) }
-    }
-
-    fn verify_callee(&self, finished: &Finished) -> bool {
-        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_outcome(finished.outcome)], &finished.proof)
-    }
-
-    fn frame_macs(&self, local: &Endpoint, sending: &[u8], receiving: &[u8]) -> FrameMacs {
-        let mac = |label| FrameMac::new(MacKey::new(&self.key.tag(&[label, &self.messages])));
-        let has_secret = local.secret.is_some();
-        FrameMacs { sending: has_secret.then(|| mac(sending)), receiving: has_secret.then(|| mac(receiving)) }
-    }
+async fn send(socket: &mut Socket, message: &[u8]) -> io::Result<()> {
+    socket.write_all(message).await?;
+    socket.flush().await
 }

@@ -4,7 +4,7 @@
 use bytes::{Buf, BufMut};
 use uuid::Uuid;
 
-use super::endpoint::Channel;
+use super::endpoint::{Channel, Endpoint};
 use super::refusal::Refusal;
 use crate::domain::NodeId;
 
@@ -25,6 +25,7 @@ pub(super) type Nonce = [u8; 32];
 pub(super) struct Hello {
     /// Whether the caller has a cluster secret.
     pub(super) secret: bool,
+    pub(super) offers_encryption: bool,
     /// The raw code of the [`Channel`] (traffic class), since the callee may know fewer channels.
     pub(super) channel: u8,
     pub(super) cluster: Option<Uuid>,
@@ -41,15 +42,18 @@ impl Hello {
     const CLUSTER: u8 = 2;
     const FROM: u8 = 4;
     const TO: u8 = 8;
+    const ENCRYPTION: u8 = 16;
 
-    pub(super) fn new(
-        secret: bool,
-        channel: Channel,
-        cluster: Option<Uuid>,
-        from: Option<NodeId>,
-        to: Option<NodeId>,
-    ) -> Self {
-        Self { secret, channel: channel.code(), cluster, from, to, nonce: nonce() }
+    pub(super) fn new(caller: &Endpoint, channel: Channel, to: Option<NodeId>) -> Self {
+        Self {
+            secret: caller.secret.is_some(),
+            offers_encryption: caller.wants_encryption(),
+            channel: channel.code(),
+            cluster: caller.cluster,
+            from: caller.node,
+            to,
+            nonce: nonce(),
+        }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -59,6 +63,7 @@ impl Hello {
             (self.cluster.is_some(), Self::CLUSTER),
             (self.from.is_some(), Self::FROM),
             (self.to.is_some(), Self::TO),
+            (self.offers_encryption, Self::ENCRYPTION),
         ] {
             if is_set {
                 flags |= flag;
@@ -90,6 +95,7 @@ impl Hello {
         let has = |flag| flags & flag != 0;
         Self {
             secret: has(Self::SECRET),
+            offers_encryption: has(Self::ENCRYPTION),
             channel,
             cluster: has(Self::CLUSTER).then_some(cluster),
             from: has(Self::FROM).then_some(from),
@@ -136,8 +142,22 @@ impl Challenge {
     /// The length of the message after the magic bytes and the version.
     pub(super) const REST_BYTES: usize = OUTCOME_BYTES + 32;
 
+    /// How the nonce of a callee that agrees to encrypt ends. The message has no spare field, so this follows RFC 8446,
+    /// section 4.1.3.
+    const ENCRYPTION: [u8; 8] = *b"TLS 1.3\0";
+
     pub(super) fn new(outcome: HandshakeOutcome) -> Self {
         Self { outcome, nonce: nonce() }
+    }
+
+    pub(super) fn agreeing_to_encrypt() -> Self {
+        let mut nonce = nonce();
+        *nonce.last_chunk_mut().expect("a nonce is longer") = Self::ENCRYPTION;
+        Self { outcome: Ok(()), nonce }
+    }
+
+    pub(super) fn agrees_to_encrypt(&self) -> bool {
+        self.nonce.ends_with(&Self::ENCRYPTION)
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

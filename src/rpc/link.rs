@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 
@@ -59,19 +59,38 @@ pub enum LinkError {
     Io(#[from] io::Error),
 }
 
+/// A byte stream to another node, with TLS or without.
+pub(super) type Socket = Box<dyn Io>;
+
+pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<I: AsyncRead + AsyncWrite + Send + Unpin> Io for I {}
+
+/// A connection after its handshake, with the MACs of its two directions if its frames have tags.
+pub(super) struct Link {
+    pub(super) socket: Socket,
+    pub(super) sending: Option<FrameMac>,
+    pub(super) receiving: Option<FrameMac>,
+}
+
+impl Link {
+    pub(super) fn split(self, last_contact: ContactRecorder) -> (FrameReader, FrameWriter<WriteHalf<Socket>>) {
+        let (read, write) = tokio::io::split(self.socket);
+        let decoder = Decoder::new(self.receiving);
+        let reader = FrameReader { io: read, decoder, last_received: Instant::now(), last_contact };
+        (reader, FrameWriter::new(write, self.sending))
+    }
+}
+
 /// The receiving half.
-pub(super) struct FrameReader<R> {
-    io: R,
+pub(super) struct FrameReader {
+    io: ReadHalf<Socket>,
     decoder: Decoder,
     last_received: Instant,
     last_contact: ContactRecorder,
 }
 
-impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(super) fn new(io: R, mac: Option<FrameMac>, last_contact: ContactRecorder) -> Self {
-        Self { io, decoder: Decoder::new(mac), last_received: Instant::now(), last_contact }
-    }
-
+impl FrameReader {
     /// The next frame.
     ///
     /// # Errors
@@ -115,7 +134,7 @@ pub(super) trait FrameSource {
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
-    pub(super) fn new(io: W, mac: Option<FrameMac>) -> Self {
+    fn new(io: W, mac: Option<FrameMac>) -> Self {
         Self { io, mac, buffer: BytesMut::new() }
     }
 

@@ -14,14 +14,16 @@
 //! - Nodes that have reached each other need no DNS. A remembered address is verified before it is called as a member,
 //!   and only calls between nodes use one (`dial`).
 //! - With a [`Secret`], both sides prove that they know it before anything else happens, and a frame that is forged,
-//!   changed, replayed, dropped or reordered is detected. The secret does *not* encrypt frames: anyone who can read the
-//!   network between the nodes can read messages. TLS does, and then certificates of the cluster's own CA prove who
-//!   is a node; a caller that says it is a member needs a certificate for that member's address.
+//!   changed, replayed, dropped or reordered is detected. Frames are encrypted with TLS, unless the other side runs
+//!   0.9.0 (`clear_text`).
+//! - With certificates, the cluster's own CA proves who is a node. A caller that says it is a member needs a certificate
+//!   for that member's address.
 //!
 //! This module knows neither Raft nor the format of payloads, and doesn't decide which node to call.
 
 mod call_error;
 mod calls;
+mod clear_text;
 mod client;
 mod dial;
 mod endpoint;
@@ -37,6 +39,7 @@ mod send_gate;
 mod server;
 #[cfg(test)]
 mod tests;
+mod transcript;
 
 pub use call_error::CallError;
 pub(crate) use call_error::{ConnectError, NotSent, Unanswered};

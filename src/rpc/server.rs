@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -15,9 +14,9 @@ use tracing::debug;
 
 use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
-use super::handshake::{self, Callers, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
+use super::handshake::{self, Callers, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 use super::last_contact::ContactRecorder;
-use super::link::{FrameReader, FrameSource, FrameWriter, InFlightBytes, LinkError, Permit};
+use super::link::{FrameReader, FrameSource, InFlightBytes, Link, LinkError, Permit};
 use crate::domain::NodeId;
 use crate::tls::{MutualTls, PeerCertificate};
 
@@ -57,16 +56,15 @@ impl Connection {
     pub(crate) async fn accept_from(
         callers: Callers,
         local: &Endpoint,
-        mut stream: TcpStream,
+        stream: TcpStream,
         member_address: impl Fn(NodeId) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
 
         let Some(tls) = &local.tls else {
-            let (hello, macs) = handshake::accept(&mut stream, local, callers, |_| true).await?;
-            let (read, write) = stream.into_split();
-            return Ok(Self::open(local, Caller { hello, address, certificate: None }, macs, read, write));
+            let (hello, link) = handshake::accept(Box::new(stream), local, callers, |_| true).await?;
+            return Ok(Self::open(local, Caller { hello, address, certificate: None }, link));
         };
 
         // The future is boxed, so that its large TLS state takes no memory in connections without TLS.
@@ -81,7 +79,7 @@ impl Connection {
         address: SocketAddr,
         member_address: impl Fn(NodeId) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
-        let (mut stream, certificate) = match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+        let (stream, certificate) = match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err((error, mut stream))) => {
                 handshake::lingering_close(&mut stream).await;
@@ -91,16 +89,11 @@ impl Connection {
         };
 
         let certificate_matches = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
-        let (hello, macs) = handshake::accept(&mut stream, local, callers, certificate_matches).await?;
-        let (read, write) = tokio::io::split(stream);
-        Ok(Self::open(local, Caller { hello, address, certificate: Some(certificate) }, macs, read, write))
+        let (hello, link) = handshake::accept(Box::new(stream), local, callers, certificate_matches).await?;
+        Ok(Self::open(local, Caller { hello, address, certificate: Some(certificate) }, link))
     }
 
-    pub(super) fn open<R, W>(local: &Endpoint, caller: Caller, macs: FrameMacs, read: R, write: W) -> Self
-    where
-        R: AsyncRead + Send + Unpin + 'static,
-        W: AsyncWrite + Send + Unpin + 'static,
-    {
+    pub(super) fn open(local: &Endpoint, caller: Caller, link: Link) -> Self {
         let (sender, requests) = mpsc::unbounded_channel();
         let Caller { hello, address, .. } = caller;
         let stop = local.stop.clone();
@@ -109,7 +102,7 @@ impl Connection {
         let last_contact = local.last_contact.recorder(verified_node);
 
         local.tasks.spawn(async move {
-            let ended = stop.run_until_cancelled(exchange(read, write, macs, last_contact, sender)).await;
+            let ended = stop.run_until_cancelled(exchange(link, last_contact, sender)).await;
             let channel = hello.channel();
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
@@ -208,15 +201,14 @@ impl Drop for Replier {
 
 /// Receives requests and sends responses until the connection ends.
 async fn exchange(
-    read: impl AsyncRead + Unpin,
-    write: impl AsyncWrite + Unpin,
-    macs: FrameMacs,
+    link: Link,
     last_contact: ContactRecorder,
     requests: mpsc::UnboundedSender<Request>,
 ) -> Result<(), LinkError> {
     let (sender, responses) = mpsc::unbounded_channel();
-    let receiving = receive(FrameReader::new(read, macs.receiving, last_contact), requests, sender);
-    let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Responses(responses)));
+    let (reader, writer) = link.split(last_contact);
+    let receiving = receive(reader, requests, sender);
+    let mut sending = std::pin::pin!(writer.run(Responses(responses)));
 
     tokio::select! {
         received = receiving => received?,
@@ -226,8 +218,8 @@ async fn exchange(
 }
 
 /// Reads requests from the connection, and passes them to `requests` until its receiver is dropped.
-async fn receive<R: AsyncRead + Unpin>(
-    mut reader: FrameReader<R>,
+async fn receive(
+    mut reader: FrameReader,
     requests: mpsc::UnboundedSender<Request>,
     responses: mpsc::UnboundedSender<Response>,
 ) -> Result<(), LinkError> {

@@ -1,8 +1,8 @@
 //! TLS for both ports of a node.
 //!
 //! [`Acceptor`] is for clients: only the server has a certificate. [`MutualTls`] is for nodes: both sides have one,
-//! signed by the cluster's own CA, so that every certificate of that CA belongs to a node. `ClientTls` is for connections
-//! to a database.
+//! signed by the cluster's own CA, so that every certificate of that CA belongs to a node. Nodes that only share a
+//! secret use a [`ThrowawayKey`]. `ClientTls` is for connections to a database.
 //!
 //! Files are checked when they are read, so that a certificate that can't work is refused at startup. They are reloaded
 //! when they change: new connections use the new certificate, open ones are not affected. If the new files are invalid, the
@@ -21,6 +21,7 @@ mod reloadable;
 mod socket;
 #[cfg(test)]
 pub(crate) mod tests;
+mod throwaway;
 
 use std::sync::Arc;
 
@@ -32,9 +33,10 @@ pub(crate) use self::client::{CertificateFault, ClientTls, Trust};
 pub use self::error::TlsError;
 pub(crate) use self::error::TlsFault;
 pub use self::mutual::MutualTls;
-pub(crate) use self::mutual::{PeerCertificate, Stream, is_certificate_error, is_tls_error};
+pub(crate) use self::mutual::{PeerCertificate, is_certificate_error, is_tls_error};
 pub(crate) use self::pem::expires;
 pub(crate) use self::socket::{Handshake, TlsSocket};
+pub(crate) use self::throwaway::ThrowawayKey;
 
 /// The crypto provider for all connections, independent of the default of the process.
 fn provider() -> Arc<CryptoProvider> {

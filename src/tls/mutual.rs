@@ -24,7 +24,7 @@ use crate::text::Input;
 pub struct MutualTls(Arc<Reloadable<Configs, 3>>);
 
 /// A TLS connection, as client or server.
-pub(crate) type Stream = TlsStream<TcpStream>;
+type Stream = TlsStream<TcpStream>;
 
 struct Configs {
     client: Arc<ClientConfig>,

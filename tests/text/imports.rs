@@ -302,7 +302,7 @@ fn a_downward_import_passes() {
         "//! See [`crate::broker`].\nuse super::Machine; // not crate::http",
         &[],
     );
-    check_sample(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
+    check_sample(check, "src/rpc/tests/encryption.rs", "use super::super::hello::Hello;", &[]);
     check_sample(check, "src/lib.rs", "pub mod http;", &[]);
     check_sample(check, "tests/it/commands/usage.rs", "use repl::server::Started;", &[]);
 }

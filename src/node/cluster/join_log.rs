@@ -139,6 +139,7 @@ fn explain_connect_error(error: &ConnectError, setting: &str) -> JoinProblem {
             "the handshake fails: check that {setting} is not a client port, and that all nodes or none have --peer-tls-cert ({})",
             with_causes(error)
         )),
+        ConnectError::Handshake(error @ HandshakeError::Altered(_)) => Transient(with_causes(error)),
         ConnectError::Handshake(error @ (HandshakeError::Refused(_) | HandshakeError::Impostor)) => {
             Misconfiguration(with_causes(error))
         }

@@ -206,15 +206,14 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
 
     // The callee completes the handshake and then sends nothing, not even heartbeats.
     let callee = node(2, Some(SECRET));
-    let (mut stream, _) = listener.accept().await.expect("a caller");
-    let (hello, macs) =
-        with_timeout(handshake::accept(&mut stream, &callee, Callers::All, |_| true)).await.expect("admitted");
+    let (stream, _) = listener.accept().await.expect("a caller");
+    let (hello, link) =
+        with_timeout(handshake::accept(Box::new(stream), &callee, Callers::All, |_| true)).await.expect("admitted");
     let expired = with_timeout(peer.call(0, payload("x"), SHORT_TIMEOUT)).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
     assert_lost(with_timeout(other.response()).await, |error| matches!(error, LinkError::Unresponsive));
 
-    let (read, write) = stream.into_split();
-    let mut first = Connection::open(&callee, Caller::of(hello), macs, read, write);
+    let mut first = Connection::open(&callee, Caller::of(hello), link);
     assert_eq!(request(&mut first).await.payload, payload("other"));
     assert_eq!(request(&mut first).await.payload, payload("x"));
     assert!(with_timeout(first.next_request()).await.is_none(), "the caller closed it");

@@ -1,11 +1,14 @@
 //! Arbitrary bytes at the peer port, before and after authentication.
 
+use std::io::Cursor;
+
 use tokio::io::{join, sink};
 use tokio::runtime::Builder;
 
 use super::super::frame::{Decoder, Frame};
 use super::super::handshake;
 use super::super::hello::{Challenge, Finished, Hello};
+use super::super::link::Socket;
 use super::*;
 use crate::fuzz::Target;
 use crate::rpc::Callers;
@@ -43,13 +46,16 @@ fn fuzz_frames() {
 
 #[test]
 fn fuzz_handshakes() {
-    let hello = |secret| Hello::new(secret, Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), Some(NodeId::new(2)));
-    let join = Hello::new(true, Channel::Join, None, None, None);
+    let hello = |secret| Hello::new(&node(1, secret), Channel::Append, Some(NodeId::new(2)));
+    let join = Hello { offers_encryption: false, ..hello(Some(SECRET)) };
+    let join = Hello { channel: Channel::Join.code(), cluster: None, from: None, to: None, ..join };
     let proof = [7; 32];
-    let from_caller = [hello(true), hello(false), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
+    let from_caller =
+        [hello(Some(SECRET)), hello(None), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
     let finished = Finished { outcome: Ok(()), proof };
-    let from_callee = [Ok(()), Err(Refusal::SecretMismatch)]
-        .map(|outcome| [Challenge::new(outcome).encode(), finished.encode()].concat());
+    let from_callee =
+        [Challenge::new(Ok(())), Challenge::agreeing_to_encrypt(), Challenge::new(Err(Refusal::SecretMismatch))]
+            .map(|challenge| [challenge.encode(), finished.encode()].concat());
     let corpus = from_caller.into_iter().chain(from_callee).collect();
 
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
@@ -59,14 +65,14 @@ fn fuzz_handshakes() {
     Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {
-                let _ = handshake::accept(&mut stream_of(input), local, Callers::All, |_| true).await;
-                let _ = handshake::initiate(&mut stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
+                let _ = handshake::accept(stream_of(input), local, Callers::All, |_| true).await;
+                let _ = handshake::initiate(stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
             }
         });
     });
 }
 
 /// A stream that reads `input` and discards what is written.
-fn stream_of(input: &[u8]) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
-    join(input, sink())
+fn stream_of(input: &[u8]) -> Socket {
+    Box::new(join(Cursor::new(input.to_vec()), sink()))
 }

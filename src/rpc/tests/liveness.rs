@@ -6,20 +6,14 @@ use tokio::time::{Instant, sleep};
 
 use super::super::calls::{Call, CallResult, Calls};
 use super::super::client::exchange;
-use super::super::handshake::FrameMacs;
 use super::super::last_contact::ContactRecorder;
 use super::super::link::InFlightBytes;
 use super::*;
 
-fn no_macs() -> FrameMacs {
-    FrameMacs { sending: None, receiving: None }
-}
-
 /// Opens the callee's side of a connection over an in-memory pipe, without a handshake.
 fn open(server: DuplexStream) -> Connection {
     let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
-    let (read, write) = split(server);
-    Connection::open(&node(2, None), Caller::of(hello), no_macs(), read, write)
+    Connection::open(&node(2, None), Caller::of(hello), Link::over(server))
 }
 
 /// Makes a call over the caller's end of a pipe. Returns its response, and why the connection ended.
@@ -32,8 +26,7 @@ async fn call(client: DuplexStream) -> (oneshot::Receiver<CallResult>, oneshot::
 
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
-        let (read, write) = split(client);
-        let error = exchange(read, write, no_macs(), ContactRecorder::default(), &calls, &Default::default()).await;
+        let error = exchange(Link::over(client), ContactRecorder::default(), &calls, &Default::default()).await;
         end.send(error).expect("the test waits");
     });
     (answered, ended)

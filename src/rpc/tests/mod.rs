@@ -1,8 +1,8 @@
 //! Tests of the RPC client and server, and their shared helpers. Some tests use real TCP sockets. Others use in-memory
 //! pipes, so that Tokio's paused clock can skip the timeouts.
 
-mod attack;
 mod calls;
+mod encryption;
 mod fuzz;
 mod handshake;
 mod liveness;
@@ -11,6 +11,7 @@ mod tls;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use uuid::Uuid;
 use super::frame::{Frame, FrameError, PAYLOAD_BYTES_MAX};
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::link::{
-    HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT,
+    HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, Link, LinkError, WRITE_TIMEOUT,
 };
 use super::server::{Caller, ResponseTooLarge};
 use super::*;
@@ -104,6 +105,13 @@ impl Caller {
     /// A caller with a dummy address and no certificate, for connections over an in-memory pipe.
     fn of(hello: PeerHello) -> Self {
         Self { hello, address: ([127, 0, 0, 1], 1).into(), certificate: None }
+    }
+}
+
+impl Link {
+    /// A link over an in-memory pipe, without a handshake.
+    fn over(pipe: DuplexStream) -> Self {
+        Self { socket: Box::new(pipe), sending: None, receiving: None }
     }
 }
 

@@ -1,15 +1,12 @@
 //! The data format of a new cluster, and nodes that are too old for it. `released` has the clusters at older formats.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use repl::domain::NodeId;
-use repl::testing::{Channel, ClusterNode, Connection, Endpoint, LastContact, Peer, Target};
+use repl::testing::{Channel, ClusterNode, Connection, Endpoint, Peer, Target};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::support::cluster::{Cluster, ReservedAddress};
 
@@ -55,12 +52,7 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
     let endpoint = Endpoint {
         cluster: Some(first.cluster.parse().expect("an id")),
         node: Some(NodeId::new(id)),
-        secret: None,
-        tls: None,
-        given_up: Arc::default(),
-        last_contact: LastContact::default(),
-        tasks: TaskTracker::new(),
-        stop: CancellationToken::new(),
+        ..Endpoint::default()
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let member = ClusterNode::new(listener.local_addr().expect("bound").to_string(), "http://old".to_owned(), true);

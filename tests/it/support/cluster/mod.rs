@@ -114,13 +114,18 @@ impl Cluster {
 
         // In a virtual network, nodes don't listen on loopback, so they need a cluster secret and `--insecure`.
         if network.is_some() {
-            let secret = self.path("secret");
-            fs::write(&secret, "a secret that is long enough").expect("written");
-            let secret = secret.to_str().expect("a UTF-8 path");
-            self.arguments.extend(["--insecure", "--cluster-secret-file", secret].map(str::to_owned));
+            self.arguments.push("--insecure".to_owned());
+            self.share_secret();
         }
 
         self.network = network;
+    }
+
+    /// Gives all nodes a cluster secret. Call this before the first node is added.
+    pub(crate) fn share_secret(&mut self) {
+        let secret = self.path("cluster-secret");
+        fs::write(&secret, "a secret that is long enough").expect("written");
+        self.arguments.extend(["--cluster-secret-file", secret.to_str().expect("a UTF-8 path")].map(str::to_owned));
     }
 
     /// Like [`Self::prepare_next`], but puts the node's data on `disk` if there is one.

@@ -42,6 +42,7 @@ struct State {
     latency: Mutex<Duration>,
     trap: Mutex<Option<Trap>>,
     request_bytes: AtomicUsize,
+    recording: Mutex<Option<Vec<u8>>>,
 }
 
 /// Catches the first request that contains `text`.
@@ -112,6 +113,15 @@ impl Proxy {
         let (held, request) = oneshot::channel();
         *self.state.trap.lock() = Some(Trap { text: text.to_owned(), held });
         async { with_timeout("the request is sent", request).await.expect("the proxy runs") }
+    }
+
+    /// Starts to record the bytes of both directions.
+    pub(crate) fn record(&self) {
+        *self.state.recording.lock() = Some(Vec::new());
+    }
+
+    pub(crate) fn has_recorded(&self, text: &str) -> bool {
+        memchr::memmem::find(self.state.recording.lock().as_ref().expect("it records"), text.as_bytes()).is_some()
     }
 
     /// The number of bytes that callers have sent.
@@ -198,6 +208,9 @@ async fn read_chunks(
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         let bytes = buffer[..length].to_vec();
+        if let Some(recording) = &mut *state.recording.lock() {
+            recording.extend_from_slice(&bytes);
+        }
         if direction == Direction::Requests {
             state.request_bytes.fetch_add(length, Ordering::Relaxed);
             let matches = |trap: &mut Trap| memchr::memmem::find(&bytes, trap.text.as_bytes()).is_some();
