@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -22,6 +22,7 @@ use futures_util::future::{BoxFuture, Either};
 use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
+use super::limits::request_bytes;
 use super::metrics::StreamResult;
 use super::refusal::RefusalAttribution;
 use super::refused_origins::RefusedOrigins;
@@ -29,7 +30,7 @@ use super::request_kind::{Classifier, RequestKind};
 use super::retry_later::RetryLater;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
-use super::server::ServiceResponse;
+use super::server::{Authorized, ServiceResponse};
 use super::{App, ErrorCode, Problem, TRACEPARENT, console, echo, hub, local, manual, origin, session};
 use crate::domain::TraceContext;
 
@@ -86,6 +87,7 @@ impl Api {
 
         // The router consumes the request, so keep what is needed to finish the response.
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+        let is_http2 = request.version() == Version::HTTP_2;
         let uri = request.uri().clone();
         let page = origin::credentialed_origin(&self.app.options.cors_origins, request.headers());
         let foreign_origin = origin::foreign_origin(&uri, request.headers());
@@ -115,6 +117,9 @@ impl Api {
             self.refused_origins.note(page, &response);
         }
         default_to_no_store(&mut response);
+        if is_http2 && is_authorized(&response, &attribution) {
+            response.extensions_mut().insert(Authorized);
+        }
 
         timer.finish(&response);
         span.set_attribute("http.request.method", method);
@@ -146,6 +151,12 @@ impl Api {
 /// (RFC 9111, section 3), and some do so for a day. Files have their own caching headers.
 pub(super) fn default_to_no_store(response: &mut Response) {
     response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+}
+
+/// Whether the response is a stream, or a success for a caller who has a permission.
+fn is_authorized(response: &Response, attribution: &RefusalAttribution) -> bool {
+    let is_served = response.status().is_success() && response.extensions().get::<RetryLater>().is_none();
+    is_served && (attribution.has_permissions() || response.extensions().get::<PendingEvents>().is_some())
 }
 
 /// The trace context from the `traceparent` header. Several headers count as none.
@@ -194,7 +205,7 @@ impl Service<Request> for AdmissionRouter {
 impl AdmissionRouter {
     async fn admit_and_route(mut self, kind: RequestKind, request: Request) -> Result<Response, Infallible> {
         let app = Arc::clone(&self.app);
-        let bytes = queued_request_bytes(&request);
+        let bytes = request_bytes(&request);
         match app.node.overload().admit_stream(bytes).await {
             Ok(permit) => permit.run_future(self.route(request)).await,
             Err(wait) => {
@@ -212,16 +223,4 @@ impl AdmissionRouter {
         }
         Either::Left(self.router.call(request))
     }
-}
-
-/// Estimates the bytes that a request occupies in the admission queue: its task, its URL and its headers.
-fn queued_request_bytes(request: &Request) -> usize {
-    const TASK_BYTES: usize = 4 * 1024;
-    const HEADER_ENTRY_BYTES: usize = 100;
-
-    let uri = request.uri();
-    let host_bytes = uri.authority().map_or(0, |host| host.as_str().len());
-    let path_bytes = uri.path_and_query().map_or(0, |path| path.as_str().len());
-    let headers = request.headers().iter().map(|(name, value)| HEADER_ENTRY_BYTES + name.as_str().len() + value.len());
-    TASK_BYTES + host_bytes + path_bytes + headers.sum::<usize>()
 }

@@ -25,19 +25,39 @@ const DETAIL_CHARS_MAX: usize = 200;
 /// A request extension in which authentication stores the user and the true reason for a refusal, which the response
 /// may hide. Both are used for the log and for diagnosis.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RefusalAttribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
+pub(super) struct RefusalAttribution(Arc<Mutex<Attribution>>);
+
+#[derive(Clone, Debug, Default)]
+struct Attribution {
+    user: Option<UserId>,
+    reason: Option<RefusalReason>,
+    has_permissions: bool,
+}
 
 impl RefusalAttribution {
     /// Replaces the request's attribution. Pass only a subject that a signature, a ticket or the application vouches
     /// for.
     pub(super) fn set(parts: &Parts, subject: Option<&str>, reason: Option<RefusalReason>) {
         if let Some(Self(slot)) = parts.extensions.get() {
-            *slot.lock() = (subject.and_then(|subject| UserId::parse(subject).ok()), reason);
+            let mut attribution = slot.lock();
+            attribution.user = subject.and_then(|subject| UserId::parse(subject).ok());
+            attribution.reason = reason;
+        }
+    }
+
+    /// Records that the route has identified its caller, who has at least one permission.
+    pub(super) fn record_permissions(parts: &Parts) {
+        if let Some(Self(slot)) = parts.extensions.get() {
+            slot.lock().has_permissions = true;
         }
     }
 
     pub(super) fn user(&self) -> Option<UserId> {
-        self.0.lock().0.clone()
+        self.0.lock().user.clone()
+    }
+
+    pub(super) fn has_permissions(&self) -> bool {
+        self.0.lock().has_permissions
     }
 }
 
@@ -45,7 +65,7 @@ impl RefusalAttribution {
 pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
     let Some(problem) = response.extensions().get::<Problem>() else { return false };
     let is_hidden =
-        |RefusalAttribution(slot): &RefusalAttribution| matches!(slot.lock().1, Some(RefusalReason::Forbidden(_)));
+        |RefusalAttribution(slot): &RefusalAttribution| matches!(slot.lock().reason, Some(RefusalReason::Forbidden(_)));
     problem.error_code() == ErrorCode::Forbidden || parts.extensions.get().is_some_and(is_hidden)
 }
 
@@ -70,7 +90,7 @@ impl App {
             (None, Some(problem)) => refusal_reason(problem),
             (None, None) => return,
         };
-        let (user, hidden_reason) = attribution.0.lock().clone();
+        let Attribution { user, reason: hidden_reason, .. } = attribution.0.lock().clone();
         if method == "POST" {
             self.record_refused_publish(route, uri, hidden_reason.as_ref(), response);
         }

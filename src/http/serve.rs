@@ -61,6 +61,10 @@ impl Service for ClientPort {
         self.gate.record_rejection(CloseReason::TooManyConnections);
     }
 
+    fn memory_limit_reached(&self, remote: Remote) {
+        self.metrics.record_limit_refusal(Limit::MemoryWithoutPermission, &remote);
+    }
+
     fn connection_closed(&self, remote: Remote, reason: CloseReason) {
         self.metrics.connection_closed(reason);
         if let Some(limit) = reason.limit() {

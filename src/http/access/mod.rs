@@ -60,7 +60,10 @@ impl FromRequestParts<Arc<App>> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let Some(verifier) = &app.options.auth else { return Ok(Self::Unrestricted) };
+        let Some(verifier) = &app.options.auth else {
+            RefusalAttribution::record_permissions(parts);
+            return Ok(Self::Unrestricted);
+        };
         if let Some(known) = parts.extensions.get::<Self>() {
             return Ok(known.clone());
         }
@@ -73,6 +76,10 @@ impl FromRequestParts<Arc<App>> for Caller {
             && let Some(connection) = parts.extensions.get::<ConnectionAdmission>()
         {
             connection.exempt_backend_from_ip_limits(credential.is_service);
+        }
+
+        if caller.credential().is_some_and(|credential| !credential.rights.is_empty()) {
+            RefusalAttribution::record_permissions(parts);
         }
 
         parts.extensions.insert(caller.clone());

@@ -118,7 +118,8 @@ impl HubContext {
 
     /// Returns the rights in the request's token, and fails if the request has no token.
     pub(super) fn required_grants(&self, app: &App, role: HubRole, parts: &Parts) -> Result<Arc<Grants>, Problem> {
-        self.grants(app, role, parts)?.ok_or_else(|| {
+        let grants = self.grants(app, role, parts)?.inspect(|_| RefusalAttribution::record_permissions(parts));
+        grants.ok_or_else(|| {
             let code = if parts.headers.contains_key(AUTHORIZATION) {
                 ErrorCode::InvalidRequest
             } else {

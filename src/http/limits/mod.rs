@@ -7,6 +7,7 @@ mod concurrency;
 mod daily_quota;
 mod proxies;
 mod refusals;
+mod request_bytes;
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
 use self::daily_quota::DailyQuota;
 pub(crate) use self::proxies::{Proxies, forwarded_addresses, forwarded_hosts, is_forwarded};
 pub(crate) use self::refusals::{Limit, RecentRefusals, Refusals};
+pub(super) use self::request_bytes::{HTTP2_TASK_BYTES, request_bytes};
 pub(super) use crate::token_buckets::TokenBuckets;
 
 /// The burst size of the publish rate limit, in seconds at the configured rate.

@@ -15,7 +15,7 @@ const FORGET_REFUSALS_AFTER: Duration = Duration::from_secs(30);
 /// A limit must reject clients in this many different seconds to count as a sustained problem instead of a brief burst.
 const SUSTAINED_REFUSAL_SECONDS_MIN: u32 = 3;
 
-/// A limit that the operator sets.
+/// A limit at which the node rejects clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
     Connections,
@@ -28,6 +28,8 @@ pub(crate) enum Limit {
     StreamsPerSubject,
     TicketsPerSubject,
     Topics,
+    /// The only limit that no setting changes.
+    MemoryWithoutPermission,
 }
 
 impl Limit {
@@ -43,6 +45,7 @@ impl Limit {
             Self::StreamsPerSubject => "max-streams-per-subject",
             Self::TicketsPerSubject => "max-tickets-per-subject",
             Self::Topics => "max-topics",
+            Self::MemoryWithoutPermission => "memory-without-permission",
         }
     }
 }
@@ -76,7 +79,8 @@ impl Refusals {
         drop(refusing);
 
         if seconds_with_refusals == 1 {
-            warn!(%client, "the limit --{} has refused a client", limit.setting());
+            let dashes = if limit == Limit::MemoryWithoutPermission { "" } else { "--" };
+            warn!(%client, "the limit {dashes}{} has refused a client", limit.setting());
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) struct ConnectionState {
     is_stalled: AtomicBool,
     is_head_too_large: AtomicBool,
     has_unread_body: AtomicBool,
-    are_reads_paused: AtomicBool,
+    is_write_blocked: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl ConnectionState {
             is_stalled: AtomicBool::new(false),
             is_head_too_large: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
-            are_reads_paused: AtomicBool::new(false),
+            is_write_blocked: AtomicBool::new(false),
         }
     }
 
@@ -81,16 +81,17 @@ impl ConnectionState {
         Poll::Pending
     }
 
-    /// Runs `write` while reads from the socket return `Pending`. The task that was waiting to read keeps its wakeup.
-    pub(super) fn with_reads_paused<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.are_reads_paused.store(true, Ordering::Relaxed);
-        let result = write();
-        self.are_reads_paused.store(false, Ordering::Relaxed);
-        result
+    pub(super) fn is_idle(&self) -> bool {
+        self.activity.lock().requests_in_flight == 0
     }
 
-    pub(super) fn are_reads_paused(&self) -> bool {
-        self.are_reads_paused.load(Ordering::Relaxed)
+    pub(super) fn set_write_blocked(&self, is_blocked: bool) {
+        self.is_write_blocked.store(is_blocked, Ordering::Relaxed);
+    }
+
+    /// Whether the last write or flush had to wait for the client.
+    pub(super) fn is_write_blocked(&self) -> bool {
+        self.is_write_blocked.load(Ordering::Relaxed)
     }
 
     pub(super) fn record_bytes_read(&self, count: usize) {

@@ -8,7 +8,7 @@
 //!
 //! Requests run on the current runtime. Streams, and connections that haven't sent a request yet, run on a second one:
 //! there may be thousands, mostly idle, and neither publishes nor Raft must wait behind them. An HTTP/2 connection also runs
-//! there until it carries a write.
+//! there until it carries a permitted write.
 
 mod admission;
 mod body;
@@ -90,6 +90,8 @@ pub(crate) struct Limits {
     pub(crate) handshake_timeout: Duration,
     /// How many TLS handshakes may use the CPU at once. Ten times as many may wait for the CPU or for their clients.
     pub(crate) handshakes_max: usize,
+    /// The memory that HTTP/2 requests without permission may hold beyond the allowances of their connections.
+    pub(crate) pool_bytes: usize,
     /// The timeout for a request's head, from its first byte to its last.
     pub(crate) head_timeout: Duration,
     /// How long a connection may be idle between two requests.
@@ -109,6 +111,7 @@ impl Default for Limits {
             limits_loopback: false,
             handshake_timeout: Duration::from_secs(10),
             handshakes_max: 1_000,
+            pool_bytes: 128 * 1024 * 1024,
             head_timeout: Duration::from_secs(10),
             // If the server closes first, a load balancer may just have sent the next request, and returns 502.
             // Cloudflare keeps idle connections for 15 minutes, Google for 10, AWS and nginx for 1.
@@ -143,6 +146,9 @@ pub(super) trait Service: Send + Sync + 'static {
     /// Called repeatedly while a connection waits because of [`Limits::connections_max`].
     fn connection_delayed(&self, _: Remote) {}
 
+    /// Reports that a request was refused, or a connection is no longer read, because callers without permission hold too much memory.
+    fn memory_limit_reached(&self, _: Remote) {}
+
     /// Reports that an accepted connection was closed, and why. It is called exactly once per connection.
     fn connection_closed(&self, _: Remote, _: CloseReason) {}
 }
@@ -153,6 +159,10 @@ pub(super) enum ServiceResponse<S> {
     /// A head, and chunks that follow until the client disconnects.
     Stream(Response<S>),
 }
+
+/// The extension of a successful response to a caller who has a permission. Over HTTP/2, the memory of all other responses is limited.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Authorized;
 
 /// The body of a [`ServiceResponse::Stream`].
 pub(super) trait Chunks: Send + 'static {
@@ -249,6 +259,7 @@ pub(super) async fn run(
         limits,
         proxies: Proxies { limits_loopback: limits.limits_loopback, ..proxies },
         admission,
+        pool: http2::Pool::new(limits.pool_bytes),
         tasks: tasks.clone(),
         stop,
         closing: abort.child_token(),
@@ -313,6 +324,7 @@ struct Server<S> {
     limits: Limits,
     proxies: Proxies,
     admission: Arc<Admission>,
+    pool: Arc<http2::Pool>,
     tasks: TaskTracker,
     stop: CancellationToken,
     /// Closes connections once they are idle, [`STOP_GRACE`] after `stop`.
@@ -357,8 +369,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Serves an HTTP/2 connection. It starts on the stream runtime, and moves to the request runtime with its first write
-    /// request.
+    /// Serves an HTTP/2 connection. It starts on the stream runtime, and moves to the request runtime with its first permitted
+    /// write.
     fn serve_http2<I>(self, socket: I, first_bytes: Vec<u8>) -> impl Future<Output = ()>
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,

@@ -80,6 +80,7 @@ impl<S: Unpin> Socket<S> {
     }
 
     fn check_stall<T>(&mut self, cx: &mut Context<'_>, write: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        self.state.set_write_blocked(write.is_pending());
         if write.is_ready() {
             self.stall_timer = None;
             return self.report_timeout(write);
@@ -119,9 +120,6 @@ impl<S: AsyncRead + Unpin> Socket<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.state.are_reads_paused() {
-            return Poll::Pending;
-        }
         let readable = self.state.remaining_head_bytes(self.head_bytes_max);
         if readable == 0 {
             return Poll::Ready(Err(self.reject_head()));

@@ -2,6 +2,8 @@
 
 use std::future::poll_fn;
 
+use axum::http::header::DATE;
+use futures_util::future::join_all;
 use h2::client::{Builder, SendRequest};
 use h2::{Reason, RecvStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -118,6 +120,133 @@ async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
         body.send_data(vec![b'x'; bytes].into(), left == 0).expect("queued");
     }
     assert_eq!(response.await.expect("a response").status(), StatusCode::PAYLOAD_TOO_LARGE);
+}
+
+const REFUSALS: &str = "repl_http_refusals_total{setting=\"memory-without-permission\"}";
+
+/// Sends requests at once on a connection that has no room for the body of a response. Returns the responses' heads.
+async fn leave_unread(server: &Server, path: &str, count: usize) -> Vec<Result<Response<RecvStream>, h2::Error>> {
+    let handshake = Builder::new().initial_window_size(0).handshake::<_, Bytes>(server.connect().await.0);
+    let (mut client, connection) = handshake.await.expect("HTTP/2");
+    tokio::spawn(connection);
+
+    let mut responses = Vec::new();
+    for _ in 0..count {
+        poll_fn(|cx| client.poll_ready(cx)).await.expect("an open connection");
+        let request = Request::get(format!("http://localhost{path}")).body(()).expect("a request");
+        responses.push(client.send_request(request, true).expect("sent").0);
+    }
+    join_all(responses).await
+}
+
+#[tokio::test]
+async fn unread_responses_beyond_the_pool_are_refused_and_other_clients_are_served() {
+    let (server, mut connected) = start(Limits { pool_bytes: 1 << 20, ..Limits::default() }).await;
+    let mut stream = connected.subscribe().await;
+
+    let (held, refused): (Vec<_>, Vec<_>) =
+        leave_unread(&server, "/topics/missing", 256).await.into_iter().partition(Result::is_ok);
+    assert!((100..150).contains(&held.len()), "{}", held.len());
+    assert!(refused.iter().all(|one| one.as_ref().is_err_and(|error| error.reason() == Some(Reason::REFUSED_STREAM))));
+    server.wait_for_metric(&format!("{REFUSALS} {}", refused.len())).await;
+
+    // A new connection has its allowance, and permitted requests don't keep it.
+    let served = leave_unread(&server, "/sse?check=buffering", 50).await.into_iter().filter(Result::is_ok).count();
+    assert!((16..25).contains(&served), "{served}");
+    let mut new = Client::connect(&server).await;
+    let mut streams = Vec::new();
+    for _ in 0..50 {
+        streams.push(new.subscribe().await);
+    }
+    assert_eq!(new.send(Method::POST, "/topics/t", r#"{"value":7}"#.to_owned()).await.status(), StatusCode::CREATED);
+    stream.read_until("data: 7").await;
+}
+
+#[tokio::test]
+async fn without_a_flood_a_new_connection_may_send_its_most_requests_at_once_with_large_cookies() {
+    let (_server, Client(client, _)) = start(Limits::default()).await;
+    let publish = async |number| {
+        let mut client = client.clone().ready().await.expect("an open connection");
+        let request = Request::post("http://localhost/topics/t").header("content-type", "application/json");
+        let request = request.header("cookie", format!("c={number:x>16000}")).body(()).expect("a request");
+        let (response, mut body) = client.send_request(request, false).expect("sent");
+        body.send_data(Bytes::from_static(br#"{"value":1}"#), true).expect("queued");
+        response.await.expect("a response").status()
+    };
+    assert_eq!(join_all((0..256).map(publish)).await, [StatusCode::CREATED; 256]);
+}
+
+#[tokio::test]
+async fn trailers_are_ignored_and_a_body_that_is_reset_is_not_published() {
+    let (server, Client(client, _)) = start(Limits::default()).await;
+    let begin = async |value: u32| {
+        let mut client = client.clone().ready().await.expect("an open connection");
+        let request = Request::post("http://localhost/topics/t").header("content-type", "application/x-ndjson");
+        let (response, mut body) = client.send_request(request.body(()).expect("a request"), false).expect("sent");
+        body.send_data(format!("{{\"value\":{value}}}\n").into(), false).expect("queued");
+        (response, body)
+    };
+
+    let (_, mut cancelled) = begin(1).await;
+    server.wait_for_metric("repl_http_requests_in_flight 2").await;
+    cancelled.send_reset(Reason::NO_ERROR);
+    server.wait_for_metric("repl_http_requests_in_flight 1").await;
+
+    let (response, mut body) = begin(2).await;
+    body.send_trailers(HeaderMap::from_iter([(DATE, "today".parse().expect("ASCII"))])).expect("queued");
+    assert_eq!(response.await.expect("a response").status(), StatusCode::CREATED);
+    assert_eq!(server.api.get("/topics/t").await.json()["nextSeq"], 2);
+}
+
+#[tokio::test]
+async fn only_a_connection_without_a_permitted_request_is_closed_gracefully_after_much_input() {
+    for (path, expected) in [("/livez", Some(Reason::NO_ERROR)), ("/topics/t", None)] {
+        let (_server, Client(mut client, _)) = start(Limits::default()).await;
+        let request = Request::get(format!("http://localhost{path}")).header("x", "x".repeat(20_000));
+        let request = request.body(()).expect("a request");
+        let send_all = async {
+            for _ in 0..100 {
+                poll_fn(|cx| client.poll_ready(cx)).await?;
+                let response = client.send_request(request.clone(), true)?.0.await?;
+                Reader(response.into_body()).read_to_end().await?;
+            }
+            Ok(())
+        };
+        assert_eq!(send_all.await.err().and_then(|error: h2::Error| error.reason()), expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn with_a_full_pool_a_new_connection_gets_a_result_or_a_safe_refusal_for_each_publish() {
+    let (server, Client(client, _)) = start(Limits { pool_bytes: 0, ..Limits::default() }).await;
+    let publish = async |number| {
+        let mut client = client.clone().ready().await?;
+        let request = Request::post("http://localhost/topics/t").header("content-type", "application/json");
+        let request = request.header("cookie", format!("c={number:x>8000}")).body(()).expect("a request");
+        let (response, mut body) = client.send_request(request, false)?;
+        body.send_data(format!(r#"{{"value":"{number:x>8000}"}}"#).into(), true)?;
+        response.await.map(|response| response.status())
+    };
+
+    let mut stored = 0;
+    for result in join_all((0..100).map(publish)).await {
+        match result {
+            Ok(StatusCode::CREATED) => stored += 1,
+            other => assert_eq!(other.map_err(|error| error.reason()), Err(Some(Reason::REFUSED_STREAM))),
+        }
+    }
+    assert!(stored > 0);
+    assert_eq!(server.api.get("/topics/t").await.json()["nextSeq"], stored + 1);
+}
+
+#[tokio::test]
+async fn with_a_full_pool_a_connection_that_keeps_sending_large_heads_without_permission_is_closed() {
+    let server =
+        Server::with(Limits { pool_bytes: 0, write_stall_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
+    let path = format!("/livez?{}", "x".repeat(30_000));
+    let responses = timeout(WAIT_TIMEOUT, leave_unread(&server, &path, 20)).await.expect("an outcome for each");
+    assert!(responses.last().expect("requests").as_ref().is_err_and(h2::Error::is_go_away));
+    server.wait_for_metric("repl_http_connections 0").await;
 }
 
 /// With a connection each, and all on one: the broker writes for the former, and only queues for the latter.

@@ -7,6 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::body::Body;
 use axum::http::header::{ACCEPT, CONTENT_LENGTH, DATE};
 use axum::http::{HeaderValue, Request, Response, StatusCode, Version, response};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http_body::Body as _;
@@ -14,43 +16,75 @@ use http_body_util::BodyExt;
 use tokio::sync::oneshot;
 
 use super::body::RequestBody;
+use super::budget::Permitted;
 use super::responder::{Data, Responder};
 use super::shared::SharedConnection;
 use super::{Client, Io, STREAMS_MAX, headers};
 use crate::domain::Timestamp;
+use crate::http::limits::{HTTP2_TASK_BYTES, Remote, request_bytes};
 use crate::http::server::sse_writer::{SseWriter, Transport};
-use crate::http::server::{CloseReason, Service, ServiceResponse};
+use crate::http::server::{Authorized, CloseReason, Server, Service, ServiceResponse};
 
 /// The most request tasks for one connection. `h2` stops counting a request when the client resets it, but its task may
 /// still be running.
 const TASKS_MAX: usize = 2 * STREAMS_MAX as usize;
+
+/// The result of [`spawn`].
+pub(super) enum Spawned {
+    /// The connection's task has to run the future, if the request has a body.
+    Accepted(Option<BoxFuture<'static, ()>>),
+    /// The request wasn't handled, and its refusal is queued.
+    Refused,
+}
 
 pub(super) fn spawn<S: Service, I: Io>(
     request: Request<RecvStream>,
     mut respond: SendResponse<Data>,
     connection: &Arc<SharedConnection<I>>,
     client: &Client<'_, S>,
-) {
+) -> Spawned {
     if connection.responses_in_flight() >= TASKS_MAX {
-        return respond.send_reset(Reason::REFUSED_STREAM);
+        respond.send_reset(Reason::REFUSED_STREAM);
+        return Spawned::Refused;
     }
 
     let (mut head, stream) = request.into_parts();
     head.headers = match headers::limit_count(head.headers) {
         Some(headers) => headers,
-        None => return reject_headers(respond),
+        None => {
+            reject_headers(respond);
+            return Spawned::Refused;
+        }
     };
 
+    let remote = client.remote;
+    let request = Request::from_parts(head, ());
+    let charge = Arc::new(client.budget.open_charge());
+    if !charge.raise_to(request_bytes(&request)) {
+        refuse(respond, remote, client.server);
+        return Spawned::Refused;
+    }
+
+    let (mut head, ()) = request.into_parts();
+    let undecided = client.budget.begin_request();
     let in_flight = client.state.begin_request(Version::HTTP_2);
     let server = Arc::clone(client.server);
-    server.attach_client_info(&mut head, client.remote, &client.admission);
+    server.attach_client_info(&mut head, remote, &client.admission);
 
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
     let runtime = if is_stream { &client.server.stream_runtime } else { &client.server.request_runtime };
 
-    let (body, first_body_read) = RequestBody::new(&head.headers, stream);
-    let request = Request::from_parts(head, Body::new(body));
+    let (body, first_body_read, response_end, receiving) = if stream.is_end_stream() {
+        (Body::empty(), None, None, None)
+    } else {
+        let (mut body, receiver) = RequestBody::new(&head.headers, stream, &charge);
+        let first_body_read = body.continue_signal(&head.headers);
+        let (response_end, response) = oneshot::channel();
+        (Body::new(body), first_body_read, Some(response_end), Some(receiver.run(response).boxed()))
+    };
+
+    let request = Request::from_parts(head, body);
     let connection = Arc::clone(connection);
     let handle = async move {
         let response = tokio::select! {
@@ -59,13 +93,20 @@ pub(super) fn spawn<S: Service, I: Io>(
             response = server.service.handle(request) => response,
         };
 
-        let stall_timeout = server.limits.write_stall_timeout;
-        // The head is only queued, so that it usually shares a write with the start of the body.
-        let send_head = move |head, is_head_only| {
-            let stream = respond.send_response(with_date(head), is_head_only).ok()?;
-            Some(Responder::new(stream, connection, stall_timeout, in_flight))
+        let (status, extensions) = match &response {
+            ServiceResponse::Complete(response) => (response.status(), response.extensions()),
+            ServiceResponse::Stream(response) => (response.status(), response.extensions()),
         };
+        if extensions.get::<Authorized>().is_some() {
+            charge.release(Permitted::Request);
+        } else if status.is_client_error() && !charge.raise_to(HTTP2_TASK_BYTES) {
+            // The request was rejected after its body had been read. Nothing was done, so refusing it is safe.
+            return refuse(respond, remote, &server);
+        }
+        drop(undecided);
 
+        // The head is only queued, so that it usually shares a write with the start of the body.
+        let stall_timeout = server.limits.write_stall_timeout;
         match response {
             ServiceResponse::Complete(response) => {
                 let (mut head, body) = response.into_parts();
@@ -75,23 +116,33 @@ pub(super) fn spawn<S: Service, I: Io>(
                 {
                     head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
                 }
-                if let Some(responder) = send_head(head, is_head_only)
-                    && !is_head_only
-                {
-                    // After an error, either the client has gone, or the response has already been reset.
-                    let _ = write_body(body, &responder).await;
+
+                let Ok(stream) = respond.send_response(with_date(head), is_head_only) else { return };
+                if is_head_only {
+                    return connection.hold_until_flushed(charge);
                 }
+                let responder = Responder::new(stream, connection, stall_timeout, in_flight, response_end);
+                // After an error, either the client has gone, or the response has already been reset.
+                let _ = write_body(body, &responder).await;
             }
             // The stream moves to a new, smaller task, since there may be thousands of mostly idle streams.
             ServiceResponse::Stream(response) => {
-                let (head, stream) = response.into_parts();
-                let Some(responder) = send_head(head, false) else { return };
-                let mut writer = SseWriter { transport: Arc::new(responder), stream, abort: server.abort.clone() };
+                let (head, events) = response.into_parts();
+                let Ok(stream) = respond.send_response(with_date(head), false) else { return };
+                let transport = Arc::new(Responder::new(stream, connection, stall_timeout, in_flight, response_end));
+                let mut writer = SseWriter { transport, stream: events, abort: server.abort.clone() };
                 server.tasks.spawn_on(async move { writer.run().await }, &server.stream_runtime);
             }
         }
     };
     client.server.tasks.spawn_on(handle, runtime);
+    Spawned::Accepted(receiving)
+}
+
+/// Tells the client that the request had no effect, and may be sent again (RFC 9113, section 8.7).
+fn refuse<S: Service>(mut respond: SendResponse<Data>, remote: Remote, server: &Server<S>) {
+    respond.send_reset(Reason::REFUSED_STREAM);
+    server.service.memory_limit_reached(remote);
 }
 
 /// Sends the empty response that `h2` itself sends if the headers are too large.

@@ -13,6 +13,7 @@ use bytes::{Buf, Bytes};
 use futures_util::task::AtomicWaker;
 use h2::{Reason, SendStream};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::Io;
@@ -30,6 +31,8 @@ pub(super) struct Responder<I> {
     connection: Arc<SharedConnection<I>>,
     stall_timeout: Duration,
     _in_flight: InFlightRequestGuard,
+    /// Tells the receiver of the request's body, if there is one, when the response has ended.
+    _end: Option<oneshot::Sender<()>>,
 }
 
 /// How much of the last chunk `h2` still holds, and who waits for that to change.
@@ -79,8 +82,16 @@ impl<I: Io> Responder<I> {
         connection: Arc<SharedConnection<I>>,
         stall_timeout: Duration,
         in_flight: InFlightRequestGuard,
+        end: Option<oneshot::Sender<()>>,
     ) -> Self {
-        Self { stream: Mutex::new(stream), unsent: Arc::default(), connection, stall_timeout, _in_flight: in_flight }
+        Self {
+            stream: Mutex::new(stream),
+            unsent: Arc::default(),
+            connection,
+            stall_timeout,
+            _in_flight: in_flight,
+            _end: end,
+        }
     }
 
     /// Waits until the previous chunk is sent, and then writes this one.

@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
+use super::budget::Charge;
+use super::frame_gate::{FrameGate, GateControl};
 use super::keep_alive::KeepAlive;
 use super::responder::Data;
 use super::{Io, log_failure};
@@ -34,9 +36,12 @@ tokio::task_local! {
 /// reference.
 pub(super) struct SharedConnection<I> {
     /// This is `None` once the connection is closed.
-    connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
+    connection: Mutex<Option<Connection<FrameGate<SharedSocket<I>>, Data>>>,
     keep_alive: Mutex<KeepAlive>,
     state: Arc<ConnectionState>,
+    pub(super) gate: Arc<GateControl>,
+    /// The charges of responses without a body, whose heads `h2` may still hold.
+    unflushed: Mutex<Vec<Arc<Charge>>>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
     connection_waker: Arc<ConnectionWaker>,
@@ -59,13 +64,19 @@ impl Wake for ConnectionWaker {
 }
 
 impl<I: Io> SharedConnection<I> {
-    pub(super) fn new(mut connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
+    pub(super) fn new(
+        mut connection: Connection<FrameGate<SharedSocket<I>>, Data>,
+        state: Arc<ConnectionState>,
+        gate: Arc<GateControl>,
+    ) -> Self {
         let connection_waker = Arc::<ConnectionWaker>::default();
         let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here")).into();
         Self {
             connection: Mutex::new(Some(connection)),
             keep_alive,
             state,
+            gate,
+            unflushed: Mutex::default(),
             task: Arc::clone(&connection_waker).into(),
             connection_waker,
         }
@@ -98,7 +109,7 @@ impl<I: Io> SharedConnection<I> {
         });
 
         let mut cx = Context::from_waker(&self.task);
-        if let Poll::Ready(ended) = self.state.with_reads_paused(|| connection.poll_closed(&mut cx)) {
+        if let Poll::Ready(ended) = self.gate.with_reads_paused(|| connection.poll_closed(&mut cx)) {
             if let Err(error) = &ended {
                 log_failure(error);
             }
@@ -106,6 +117,22 @@ impl<I: Io> SharedConnection<I> {
             self.task.wake_by_ref();
         }
         queued
+    }
+
+    pub(super) fn hold_until_flushed(&self, charge: Arc<Charge>) {
+        self.unflushed.lock().push(charge);
+    }
+
+    /// Frees the charges of [`Self::hold_until_flushed`].
+    pub(super) fn record_flush(&self) {
+        *self.unflushed.lock() = Vec::new();
+    }
+
+    /// Sets the flow-control window that all request bodies share.
+    pub(super) fn set_window(&self, bytes: u32) {
+        if let Some(connection) = self.connection.lock().as_mut() {
+            connection.set_target_window_size(bytes);
+        }
     }
 
     /// Queues a keep-alive ping if one is due. Returns when to check again, or `None` if the client has stopped

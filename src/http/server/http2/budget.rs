@@ -1,0 +1,184 @@
+//! Limits the memory that callers without permission can hold.
+//!
+//! HTTP/1 has one request at a time, so the limit on its head suffices. An HTTP/2 connection has hundreds. Each is
+//! therefore charged from its arrival until it turns out to be permitted, or until its response has left. A connection
+//! pays from its own allowance, and then from a pool that all connections share.
+//!
+//! The listener knows no routes. A request counts as permitted once its handler reads its body, which handlers do only
+//! after their checks, or once its response is marked as [`Authorized`](crate::http::server::Authorized).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+/// What a connection may hold however full the pool is: 16 small requests, or one with the largest head. The rest
+/// of the 300 KiB by which the manual sizes a connection is for buffers and the tables of `h2`, which a flood fills to about 160 KiB.
+const ALLOWANCE_BYTES: usize = 128 * 1024;
+
+/// The bytes that a listener's connections hold beyond their allowances.
+#[derive(Debug)]
+pub(in crate::http::server) struct Pool {
+    bytes: AtomicUsize,
+    bytes_max: usize,
+}
+
+/// The most that a connection has been permitted to do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Permitted {
+    #[default]
+    Nothing,
+    Request,
+    Upload,
+}
+
+/// The charges of one connection.
+#[derive(Debug)]
+pub(super) struct Budget {
+    pool: Arc<Pool>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    bytes: usize,
+    permitted: Permitted,
+    /// The requests that have no response yet, and so may still be permitted.
+    undecided: usize,
+    /// The connection's task, if it waits for their outcome.
+    task: Option<Waker>,
+}
+
+/// Counts memory against a connection's budget until it is dropped.
+#[derive(Debug)]
+pub(super) struct Charge {
+    budget: Arc<Budget>,
+    /// Changes only while the budget is locked.
+    bytes: AtomicUsize,
+}
+
+/// Counts a request as undecided until it is dropped.
+pub(super) struct Undecided(Arc<Budget>);
+
+impl Pool {
+    pub(in crate::http::server) fn new(bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes: AtomicUsize::new(0), bytes_max })
+    }
+
+    /// A quarter is kept for connections that have had a permitted request, so that their bursts pass a flood.
+    fn take(&self, bytes: usize, permitted: Permitted) -> bool {
+        let limit = if permitted == Permitted::Nothing { self.bytes_max / 4 * 3 } else { self.bytes_max };
+        let add = |taken| Some(taken + bytes).filter(|taken| *taken <= limit);
+        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+    }
+}
+
+impl Budget {
+    pub(super) fn new(pool: &Arc<Pool>) -> Arc<Self> {
+        Arc::new(Self { pool: Arc::clone(pool), state: Mutex::default() })
+    }
+
+    /// A charge of zero bytes.
+    pub(super) fn open_charge(self: &Arc<Self>) -> Charge {
+        Charge { budget: Arc::clone(self), bytes: AtomicUsize::new(0) }
+    }
+
+    pub(super) fn permitted(&self) -> Permitted {
+        self.state.lock().permitted
+    }
+
+    pub(super) fn begin_request(self: &Arc<Self>) -> Undecided {
+        self.state.lock().undecided += 1;
+        Undecided(Arc::clone(self))
+    }
+
+    /// Whether a request of the connection has been permitted. It is pending while one still may be.
+    pub(super) fn poll_is_permitted(&self, cx: &Context<'_>) -> Poll<bool> {
+        let mut state = self.state.lock();
+        let is_permitted = state.permitted > Permitted::Nothing;
+        if is_permitted || state.undecided == 0 {
+            return Poll::Ready(is_permitted);
+        }
+        state.task = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Charge {
+    /// Raises the charge to at least `bytes`. Returns `false` if there is no room.
+    pub(super) fn raise_to(&self, bytes: usize) -> bool {
+        let mut state = self.budget.state.lock();
+        let added = bytes.saturating_sub(self.bytes.load(Ordering::Relaxed));
+        let from_pool = beyond_allowance(state.bytes + added) - beyond_allowance(state.bytes);
+        if from_pool > 0 && !self.budget.pool.take(from_pool, state.permitted) {
+            return false;
+        }
+
+        state.bytes += added;
+        self.bytes.fetch_add(added, Ordering::Relaxed);
+        true
+    }
+
+    /// Frees the charge, and records what its request was permitted to do.
+    pub(super) fn release(&self, permitted: Permitted) {
+        let mut state = self.budget.state.lock();
+        let freed = self.bytes.swap(0, Ordering::Relaxed);
+        let to_pool = beyond_allowance(state.bytes) - beyond_allowance(state.bytes - freed);
+        if to_pool > 0 {
+            self.budget.pool.bytes.fetch_sub(to_pool, Ordering::Relaxed);
+        }
+
+        state.bytes -= freed;
+        state.permitted = state.permitted.max(permitted);
+        if let Some(task) = state.task.take_if(|_| permitted > Permitted::Nothing) {
+            task.wake();
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.release(Permitted::Nothing);
+    }
+}
+
+impl Drop for Undecided {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.undecided -= 1;
+        if let Some(task) = state.task.take() {
+            task.wake();
+        }
+    }
+}
+
+fn beyond_allowance(bytes: usize) -> usize {
+    bytes.saturating_sub(ALLOWANCE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn charge(budget: &Arc<Budget>, bytes: usize) -> Option<Charge> {
+        Some(budget.open_charge()).filter(|charge| charge.raise_to(bytes))
+    }
+
+    #[test]
+    fn a_flood_takes_neither_another_connections_allowance_nor_the_reserve() {
+        let pool = Pool::new(4_000);
+        let [attacker, user] = [(); 2].map(|()| Budget::new(&pool));
+        let flood = charge(&attacker, ALLOWANCE_BYTES + 3_000).expect("room");
+        assert!(charge(&attacker, 1).is_none());
+
+        let first = charge(&user, ALLOWANCE_BYTES).expect("its own allowance");
+        assert!(charge(&user, 1).is_none());
+        first.release(Permitted::Request);
+        let burst = charge(&user, ALLOWANCE_BYTES + 1_000).expect("the reserve");
+        assert!(charge(&user, 1).is_none());
+
+        drop((flood, first, burst));
+        assert_eq!(pool.bytes.load(Ordering::Relaxed), 0);
+    }
+}
