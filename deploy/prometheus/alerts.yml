@@ -162,6 +162,14 @@ groups:
           summary: 'a limit of node {{ $labels.node }} keeps refusing: `repl check` names the setting and the client'
           runbook: docs/operations.md#a-limit-is-exceeded-repeatedly
 
+      - alert: ReplRequestFlood
+        expr: max by (node) (repl_health_finding{code="request_flood"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} keeps refusing requests, because callers without permission hold too much memory'
+          runbook: docs/operations.md#a-flood-of-requests-without-permission
+
       - alert: ReplSignInFails
         expr: max by (node) (repl_health_finding{code=~"issuer_unreachable|auth_unreachable|auth_response_invalid"})
         for: 30s

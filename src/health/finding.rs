@@ -68,6 +68,8 @@ pub(crate) enum FindingCode {
     RemovedNode,
     JoinAddressReused,
     TaskRestarted,
+    LinksUnencrypted,
+    RequestFlood,
     #[serde(other)]
     Other,
 }
@@ -122,6 +124,8 @@ impl FindingCode {
             Self::ClockSkew => "clock-skew",
             Self::RemovedNode => "a-removed-node-was-restarted",
             Self::TaskRestarted => "a-background-task-was-restarted",
+            Self::LinksUnencrypted => "a-link-is-not-encrypted",
+            Self::RequestFlood => "a-flood-of-requests-without-permission",
             Self::Other => "where-to-look-first",
         }
     }
@@ -314,6 +318,14 @@ impl Finding {
         let text = format!("Node {node} keeps refusing clients at {}.", settings.join(" and "));
         let advice = "If these are yours, raise the limit. A backend needs a token with `repl.service`, a proxy `--trusted-proxy`.";
         Self { cause: Some(clients.join("; ")), ..Self::new(FindingCode::LimitReached, Some(node), text, advice) }
+    }
+
+    pub(crate) fn request_flood(node: NodeId, client: &str) -> Self {
+        let text =
+            format!("Node {node} keeps refusing requests, because callers without permission hold too much memory.");
+        let advice = "Block those callers in your firewall or your proxy. If they are your users, find out why their requests wait.";
+        let cause = Some(format!("one of the refused callers is {client}"));
+        Self { cause, ..Self::new(FindingCode::RequestFlood, Some(node), text, advice) }
     }
 
     pub(crate) fn topic_limit(count: u64, max: u64) -> Option<Self> {
@@ -515,6 +527,8 @@ impl Finding {
             FindingCode::ConnectionLimit => format!("Node {id} no longer refuses streams"),
             FindingCode::StreamHeadroomLow => "The warning about room for streams has ended".to_owned(),
             FindingCode::LimitReached => format!("Node {id} no longer refuses clients at a limit"),
+            FindingCode::LinksUnencrypted => format!("Node {id} no longer has unencrypted links"),
+            FindingCode::RequestFlood => format!("Node {id} no longer refuses requests for lack of memory"),
             FindingCode::IssuerUnreachable => format!("Node {id} reaches the token issuer again"),
             FindingCode::AuthUnreachable | FindingCode::AuthResponseInvalid => {
                 format!("Node {id} no longer has errors from the auth URL")

@@ -12,7 +12,7 @@ use crate::domain::Timestamp;
 use crate::forward_auth::ForwardAuth;
 use crate::health::{AccessSettings, Finding};
 use crate::http::{Limit, Limits, Metrics};
-use crate::node::{ClusterView, Node};
+use crate::node::{ClusterView, Node, NodeState};
 use crate::outbox::Outbox;
 use crate::tls::{Acceptor, MutualTls};
 
@@ -36,6 +36,7 @@ impl HealthChecks {
         node.clone().monitor(limits.stream_connections_max() as u64, move || {
             let mut refusals = self.metrics.recent_refusals();
             let is_at_connection_limit = refusals.remove(&Limit::Connections).is_some();
+            let flood = refusals.remove(&Limit::MemoryWithoutPermission).filter(|refusing| refusing.is_lasting());
             let exceeded_limits: Vec<_> = refusals
                 .into_iter()
                 .filter(|(_, refusing)| refusing.is_lasting())
@@ -55,14 +56,22 @@ impl HealthChecks {
                 self.rejected_files.finding(id),
                 is_at_connection_limit.then(|| Finding::connection_limit(id)),
                 (!exceeded_limits.is_empty()).then(|| Finding::limit_reached(id, &exceeded_limits)),
+                flood.map(|refusing| Finding::request_flood(id, &refusing.client)),
                 issuer_error.map(|error| Finding::issuer_unreachable(id, error)),
                 memory::near_limit().map(|memory| Finding::memory_low(id, memory.used, memory.limit)),
                 auth_errors.outage.map(|error| Finding::auth_unreachable(id, error)),
                 auth_errors.invalid.map(|error| Finding::auth_response_invalid(id, error)),
             ];
+            let clear_text_peers = &node.endpoint().clear_text_peers;
+            let unencrypted = node
+                .cluster()
+                .nodes
+                .into_iter()
+                .filter(|peer| peer.state == NodeState::Up && clear_text_peers.contains(peer.id));
             let findings = findings
                 .into_iter()
                 .flatten()
+                .chain(unencrypted.map(|peer| Finding::links_unencrypted(peer.id)))
                 .chain(webhook::findings(&node))
                 .chain(outbox::findings(&self.outbox, id));
 

@@ -13,6 +13,7 @@ use super::scenario::{Feature, Pace, Scenario};
 use super::testbed::Testbed;
 use super::{numbers, print_progress, program_under_test};
 use crate::support::cluster::{Cluster, wait_until};
+use crate::support::health::wait_for_finding;
 
 /// The data format to which this build moves every cluster, and the newest that the last release reads.
 const BASELINE: u64 = 11;
@@ -107,6 +108,28 @@ async fn an_ephemeral_node_joins_the_last_release_and_stays_ephemeral_through_a_
     cluster.wait_for_views("it is ephemeral", |view| view.ids(|member| member.ephemeral) == [id]).await;
 }
 
+#[tokio::test]
+#[ignore = "needs the last release: run `make upgrade`"]
+async fn during_a_rolling_upgrade_the_status_names_the_nodes_whose_links_are_not_encrypted() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.share_secret();
+    for program in [old_build(), program_under_test()] {
+        let node = cluster.prepare_next();
+        cluster.nodes[node].set_program(&program);
+        cluster.nodes[node].start().await;
+    }
+
+    let health = wait_for_finding(&cluster.client, cluster.url(1), "links_unencrypted", true).await;
+    assert_eq!(health["status"], "ok");
+    let status = cluster.nodes[1].admin(&["status"]).await;
+    assert!(status.contains("The links of node 1 aren't encrypted"), "{status}");
+
+    cluster.nodes[0].kill();
+    cluster.nodes[0].set_program(&program_under_test());
+    cluster.nodes[0].start().await;
+    wait_for_finding(&cluster.client, cluster.url(1), "links_unencrypted", false).await;
+}
+
 /// Three nodes under the load of a chaos scenario, and of the last release's clients.
 struct RollingUpgrade {
     clients: Vec<ReleasedClient>,
@@ -132,6 +155,7 @@ impl RollingUpgrade {
         if format < BASELINE {
             testbed.cluster.configure(vec![BOOTSTRAP_COMPATIBLE.to_owned()], None);
         }
+        testbed.cluster.share_secret();
         testbed.start_nodes().await;
         testbed.cluster.nodes.iter_mut().for_each(|node| node.remove_flag(BOOTSTRAP_COMPATIBLE));
 

@@ -1,6 +1,8 @@
 //! Authentication, permissions, TLS, and the limits that protect a node from its clients.
 
 mod connection_limits;
+mod encrypted_links;
+mod floods;
 mod forward_auth;
 mod guards;
 mod hostile_input;
