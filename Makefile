@@ -240,8 +240,9 @@ bench-crowd: ## Check 10,000 and 100,000 simulated users through a failover and 
 	-bench/peers/install redis centrifugo
 	$(BENCH) crowd $(ARGS)
 
-slowloris: ## Measure publish latency during an attack with 5,000 slow requests and 1,000 unread streams
+slowloris: ## Measure publish latency during an attack with slow clients, and memory during floods over HTTP/2
 	$(BENCH) slowloris $(ARGS)
+	./target/dist/repl-bench flood
 
 bench-batteries: ## Compare four ways to build a live application, at five audience sizes
 	$(BENCH) fanout --systems repl,node,node-redis,node-repl --subscribers 50,100,500,1000,2000 --seconds 10 $(ARGS)

@@ -35,8 +35,8 @@ use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
 use self::modes::{
-    costs, crowd, delivery, distance, failover, fanout, idle, latency, many_topics, outbox, publish, released, replay,
-    resume, scale, slowloris, storage, stress, targets, topics, users, volume,
+    costs, crowd, delivery, distance, failover, fanout, flood, idle, latency, many_topics, outbox, publish, released,
+    replay, resume, scale, slowloris, storage, stress, targets, topics, users, volume,
 };
 
 /// With glibc's, allocating is a quarter of what a crowd costs the load.
@@ -63,6 +63,7 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Users(options) => delivery::run("users", options, users::Measurement).await?.finish(output),
         Mode::Idle(options) => idle::run(options).await?.finish(output),
         Mode::Resume(options) => resume::run(options).await?.finish(output),
+        Mode::Flood(options) => flood::run(options).await?.finish(output),
         Mode::Slowloris(options) => slowloris::run(options).await?.finish(output),
         Mode::Topics(options) => topics::run(options).await?.finish(output),
         Mode::ManyTopics(options) => many_topics::run(options).await?.finish(output),

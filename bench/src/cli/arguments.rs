@@ -109,6 +109,9 @@ pub(super) fn command() -> Command {
                 value_bytes("1000"),
                 seconds("seconds", "10", "Seconds to measure, both before and during the attack"),
             ]),
+        Command::new("flood")
+            .about("Memory and publish latency during floods of HTTP/2 requests without a token")
+            .args([systems_argument("repl"), count("connections", "1000", "Connections of each flood")]),
         Command::new("topics").about("Cost of publishes and deliveries with more topics, history and keys").args([
             systems_argument("repl"),
             list("topics", "1,1000,100000", "Number of topics, published to in turn"),

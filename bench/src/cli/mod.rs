@@ -12,8 +12,8 @@ use crate::load::audience::Audience;
 use crate::load::crowd::{Capacity, Percent};
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{
-    costs, crowd, distance, failover, idle, many_topics, outbox, publish, released, replay, resume, scale, slowloris,
-    storage, stress, targets, topics, volume,
+    costs, crowd, distance, failover, flood, idle, many_topics, outbox, publish, released, replay, resume, scale,
+    slowloris, storage, stress, targets, topics, volume,
 };
 use crate::report::Output;
 use crate::systems::{Clients, Cloud, Disk, Proxy, SERVE_VOLUME, Setup, System, SystemsUnderTest};
@@ -35,6 +35,7 @@ pub(crate) enum Mode {
     Idle(idle::Options),
     Resume(resume::Options),
     Slowloris(slowloris::Options),
+    Flood(flood::Options),
     Topics(topics::Options),
     ManyTopics(many_topics::Options),
     Scale(scale::Options),
@@ -122,6 +123,10 @@ pub(crate) fn parse() -> Invocation {
             rate: one(matches, "rate"),
             value_bytes: one(matches, "value-bytes"),
             seconds: one(matches, "seconds"),
+        }),
+        "flood" => Mode::Flood(flood::Options {
+            under_test: under_test(matches, setup, System::uses_repl_api),
+            connections: one(matches, "connections"),
         }),
         "topics" => Mode::Topics(topics::Options {
             under_test: under_test(matches, setup, System::uses_repl_api),

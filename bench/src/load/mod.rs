@@ -3,6 +3,7 @@
 pub(crate) mod attackers;
 pub(crate) mod audience;
 pub(crate) mod crowd;
+pub(crate) mod flood;
 pub(crate) mod message;
 pub(crate) mod pace;
 pub(crate) mod publishers;

@@ -6,6 +6,7 @@ pub(crate) mod delivery;
 pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod fanout;
+pub(crate) mod flood;
 pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod many_topics;

@@ -132,7 +132,7 @@ impl Client {
     }
 
     /// Completes the handshake of the client with this number, if it uses TLS.
-    pub(super) async fn socket(&self, tcp: TcpStream, number: usize) -> io::Result<Socket> {
+    pub(crate) async fn socket(&self, tcp: TcpStream, number: usize) -> io::Result<Socket> {
         Socket::new(tcp, self.tls.as_ref().map(|tls| tls.config(number))).await
     }
 

@@ -29,13 +29,13 @@ const SESSIONS_MAX: usize = 32;
 pub(crate) struct Tls(Arc<[Arc<ClientConfig>]>);
 
 #[derive(Debug)]
-pub(super) enum Socket {
+pub(crate) enum Socket {
     Plain(Counted),
     Tls(Box<TlsStream<BufReader<Counted>>>),
 }
 
 #[derive(Debug)]
-pub(super) struct Counted {
+pub(crate) struct Counted {
     tcp: TcpStream,
     received: ByteCount,
 }
