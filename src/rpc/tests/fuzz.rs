@@ -61,15 +61,17 @@ fn fuzz_handshakes() {
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let with_secret = node(2, Some(SECRET));
     let without_secret = node(2, None);
-    // Run fewer iterations, because handshakes are slow.
-    Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
-        runtime.block_on(async {
-            for local in [&with_secret, &without_secret] {
-                let _ = handshake::accept(stream_of(input), local, Callers::All, |_| true).await;
-                let _ = handshake::initiate(stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
-            }
-        });
-    });
+    // Run fewer iterations, because handshakes are slow, and allow for the buffers of TLS.
+    Target { iterations_divisor: 4, alloc_base_bytes: 512 * 1024, ..Target::new("handshakes of nodes", corpus) }.run(
+        |input| {
+            runtime.block_on(async {
+                for local in [&with_secret, &without_secret] {
+                    let _ = handshake::accept(stream_of(input), local, Callers::All, |_| true).await;
+                    let _ = handshake::initiate(stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
+                }
+            });
+        },
+    );
 }
 
 /// A stream that reads `input` and discards what is written.
