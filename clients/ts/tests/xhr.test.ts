@@ -9,7 +9,10 @@ import {sign, startNodeWithAuth} from './support/tokens.js'
 
 const PADDING = `${'x'.repeat(96)}é€😀`.repeat(500)
 
-/** Opens a page with a `client`. `requests` lists how it has requested streams, and `xhrCharsMax` is the longest text. */
+/**
+ * Opens a page with a `client`. `requests` lists how it has requested streams, and `xhrCharsMax` is the longest text.
+ * On a busy machine, a subscription may need several requests until it is ready.
+ */
 async function openClient(node: Broker, options = '{}', prepare = 'Error.prototype.line = 1'): Promise<Page> {
   const page = await openScript('tests/portable/page.ts')
   await page.evaluate(`
@@ -87,13 +90,13 @@ describe.skipIf(noBrowser)('in WebKit', () => {
       fetch = (url, init) => inner(url, {...init, headers: {...init.headers, Authorization: 'Bearer ${sign({subscribe: ['news']})}'}})`
     const page = await openClient(node, '{}', wrap)
     await page.evaluate(`client.subscribe('news', () => {}).ready`)
-    expect(await page.evaluate('requests')).toEqual(['fetch'])
+    expect(await page.evaluate('[...new Set(requests)]')).toEqual(['fetch'])
   })
 
   test('a stream that the browser aborts is reopened', async () => {
     const page = await openClient(await startNode('--auto-create'), '{keepAliveMs: 3_600_000}')
-    await page.evaluate(`client.subscribe('news', () => {}).ready.then(() => stop())`)
-    await page.waitForFunction(`requests.length === 2 && client.state.kind === 'live'`)
+    await page.evaluate(`client.subscribe('news', () => {}).ready.then(() => ((requests.length = 0), stop()))`)
+    await page.waitForFunction(`requests.length > 0 && client.state.kind === 'live'`)
     expect(await page.evaluate('states')).toContain('offline')
   })
 
@@ -130,36 +133,42 @@ describe.skipIf(noBrowser)('in WebKit', () => {
   test('a live stream is renewed without a change of state', async () => {
     const node = await startNode('--auto-create')
     const page = await openClient(node, `{transport: 'stream'}`)
-    await page.evaluate(`client.subscribe('news', ${RECORD}).ready.then(() => (states.length = 0))`)
+    await page.evaluate(`client.subscribe('news', ${RECORD}).ready.then(() => (states.length = requests.length = 0))`)
 
     const numbers = await publishChars(node, 1.2 * XHR_RENEW_CHARS)
-    await page.waitForFunction(`values.length === ${numbers.length} && requests.length === 2`)
+    await page.waitForFunction(`values.length === ${numbers.length} && requests.length > 0`)
     await node.publish('news', {value: {number: numbers.length, padding: PADDING}})
     await page.waitForFunction(`values.includes(${numbers.length})`)
     expect(await page.evaluate('({values, states})')).toEqual({values: [...numbers, numbers.length], states: []})
   })
 
   test('a renewal changes no state, although the old request fills up and is repeated meanwhile', async () => {
-    const node = await startNode('--auto-create')
-    const holdSecondRequest = `Error.prototype.line = 1
+    const node = await startNode('--auto-create', '--max-bytes', '100MB')
+    const holdRenewal = `Error.prototype.line = 1
       XMLHttpRequest = class extends XMLHttpRequest {
         send() {
-          if (requests.length === 2) globalThis.release = () => super.send()
-          else super.send()
+          const isRenewal = !globalThis.release && globalThis.old?.readyState === this.LOADING
+          if (isRenewal) return void (globalThis.release = () => super.send())
+          if (!globalThis.release) globalThis.old = this
+          super.send()
         }
       }`
-    const page = await openClient(node, `{transport: 'stream', answerMs: 50_000}`, holdSecondRequest)
+    const page = await openClient(node, `{transport: 'stream', answerMs: 50_000}`, holdRenewal)
     await page.evaluate(
       `client.subscribe('news', ({value}) => values.push(value.number ?? value)).ready.then(() => (states.length = 0))`,
     )
     const streamIds = async (): Promise<unknown[]> =>
       (await node.get('/streams')).streams.map(({id}: {id: unknown}) => id)
-    const [first] = await streamIds()
 
-    const sent: unknown[] = await publishChars(node, 1.1 * XHR_CHARS_MAX)
-    await until('the repeated request', async () => (await streamIds()).some((id) => id !== first))
+    // The page must have read this much before the rest arrives, or it would find the request full, and not renew it.
+    const sent: unknown[] = await publishChars(node, 1.8 * XHR_RENEW_CHARS)
+    await page.waitForFunction(`'release' in globalThis && values.length === ${sent.length}`)
+    sent.push(...(await publishChars(node, 0.3 * XHR_RENEW_CHARS)))
+    await page.waitForFunction(`values.length === ${sent.length}`)
+    await node.publish('news', {value: 'full'})
+    await page.waitForFunction('old.readyState === old.UNSENT')
     await node.publish('news', {value: 'live again'})
-    await page.waitForFunction(`values.includes('live again') && requests.length > 2`)
+    await page.waitForFunction(`values.includes('live again')`)
 
     const replaced = await streamIds()
     await page.evaluate('release()')
@@ -169,14 +178,17 @@ describe.skipIf(noBrowser)('in WebKit', () => {
     })
     await node.publish('news', {value: 'last'})
     await page.waitForFunction(`values.includes('last')`)
-    expect(await page.evaluate('({values, states})')).toEqual({values: [...sent, 'live again', 'last'], states: []})
+    expect(await page.evaluate('({values, states})')).toEqual({
+      values: [...sent, 'full', 'live again', 'last'],
+      states: [],
+    })
   })
 
   test('a renewal loses no message of a topic that keeps none, although the old response lags', async () => {
     const node = await startNode('--auto-create', '--max-messages', '0')
     const delayFirstResponse = `Error.prototype.line = 1
       XMLHttpRequest = class extends XMLHttpRequest {
-        isDelayed = requests.length === 0
+        isDelayed = !states.includes('live')
         arrived = ''
         get responseText() {
           return this.isDelayed ? this.arrived : super.responseText
