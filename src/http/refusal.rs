@@ -92,7 +92,7 @@ impl App {
         };
         let Attribution { user, reason: hidden_reason, .. } = attribution.0.lock().clone();
         if method == "POST" {
-            self.record_refused_publish(route, uri, hidden_reason.as_ref(), response);
+            self.record_if_refused_publish(route, uri, hidden_reason.as_ref(), response);
         }
 
         let is_stream = kind.is_stream() && method == "GET";
@@ -123,9 +123,7 @@ impl App {
         }
     }
 
-    /// Records a refused publish without the problem's detail, which may quote a message that admins aren't allowed to
-    /// read.
-    fn record_refused_publish(
+    fn record_if_refused_publish(
         &self,
         route: &str,
         uri: &Uri,
@@ -135,10 +133,24 @@ impl App {
         let extensions = response.extensions();
         let topics = match route {
             "/topics/{topic}" => topic_in_path(uri).into_iter().map(Some).collect(),
-            "/messages" => extensions.get().map_or_else(|| vec![None], |RefusedBatchTopics(topics)| topics.clone()),
+            "/messages" | "/publishes" => {
+                extensions.get().map_or_else(|| vec![None], |RefusedBatchTopics(topics)| topics.clone())
+            }
             _ => return,
         };
-        let Some(problem) = extensions.get::<Problem>() else { return };
+        if let Some(problem) = extensions.get() {
+            self.record_publish_refusal(topics, problem, hidden_reason);
+        }
+    }
+
+    /// Records a refused publish without the problem's detail, which may quote a message that admins aren't allowed to
+    /// read. A topic is `None` if it isn't known.
+    pub(super) fn record_publish_refusal(
+        &self,
+        topics: Vec<Option<TopicName>>,
+        problem: &Problem,
+        hidden_reason: Option<&RefusalReason>,
+    ) {
         let code = problem.error_code();
 
         let is_denied =

@@ -186,9 +186,13 @@ impl Caller {
     /// this, since it hides an inaccessible topic as "not found".
     pub(super) fn record_topic_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
-            let reason = RefusalReason::Forbidden(Name::Topic(topic));
-            RefusalAttribution::set(parts, credential.identity.subject.as_deref(), Some(reason));
+            RefusalAttribution::set(parts, credential.identity.subject.as_deref(), self.topic_denial(topic));
         }
+    }
+
+    /// The true reason why an authenticated caller was refused a topic.
+    pub(super) fn topic_denial(&self, topic: TopicName) -> Option<RefusalReason> {
+        matches!(self, Self::Authenticated(_)).then_some(RefusalReason::Forbidden(Name::Topic(topic)))
     }
 
     /// Checks that the caller may create the topic. The result doesn't reveal whether the topic exists.

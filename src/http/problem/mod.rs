@@ -243,6 +243,12 @@ impl Problem {
         TopicName::parse(self.extra_string_field("topic")?).ok()
     }
 
+    /// The value of `Retry-After`, if the problem has one.
+    pub(super) fn retry_after_seconds(&self) -> Option<u64> {
+        let seconds = self.wait.as_secs() + u64::from(self.wait.subsec_nanos() > 0);
+        self.code.retry_after_seconds().map(|minimum| minimum.max(seconds))
+    }
+
     pub(crate) fn error_code(&self) -> ErrorCode {
         self.code
     }
@@ -270,7 +276,7 @@ impl IntoResponse for Problem {
         }
 
         let code = self.code;
-        let wait = self.wait;
+        let retry_after = self.retry_after_seconds();
         // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
             Some(context) => self.with("traceId", context.trace.to_string()),
@@ -285,11 +291,8 @@ impl IntoResponse for Problem {
 
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if let Some(seconds) = code.retry_after_seconds() {
-            headers.insert(
-                RETRY_AFTER,
-                HeaderValue::from(seconds.max(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))),
-            );
+        if let Some(seconds) = retry_after {
+            headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
         }
         if let Some(challenge) = code.challenge() {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));

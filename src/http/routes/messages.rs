@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::publish::{self, MessageBody, NDJSON, RetryAge};
+use super::publish::{self, MessageBody, RetryAge};
 use crate::api::Object;
 use crate::api::messages::{BatchMessage, LinesBody, StoredLine};
 use crate::api::topics::TopicNameSchema;
@@ -89,10 +89,7 @@ pub(crate) async fn publish(
 ) -> Result<Response, Problem> {
     requester.caller.check_may_publish()?;
     let (head, body) = request.into_parts();
-    if body::media_type(&head.headers)? != NDJSON {
-        return Err(body::unsupported_media_type(NDJSON));
-    }
-    let text = publish::read_batch(&app, &head, body).await?;
+    let text = publish::read_lines(&app, &head, body).await?;
     let lines = publish::numbered_lines(&text)?;
 
     let mut stored = match admit_and_store(&app, &requester, &lines, age).await {
@@ -100,7 +97,8 @@ pub(crate) async fn publish(
         Err(problem) => return Ok(batch_error_response(&requester.caller, &head, &lines, problem)),
     };
 
-    let status = app.redact_seqs_and_choose_status(&requester.caller, &mut stored);
+    app.redact_seqs(&requester.caller, &mut stored);
+    let status = publish::status_of(&stored);
     let messages = stored.into_iter().map(|stored| {
         let BatchMessage { id, seq, repeated } = app.to_batch_result(&stored);
         StoredLine { topic: stored.message.topic.into(), id, seq, repeated }

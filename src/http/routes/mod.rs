@@ -14,6 +14,7 @@ pub(crate) mod policies;
 pub(crate) mod polling;
 pub(crate) mod presence;
 pub(crate) mod publish;
+pub(crate) mod publishes;
 pub(crate) mod recheck_interval;
 pub(crate) mod revocations;
 pub(crate) mod start_position;
@@ -32,7 +33,7 @@ use axum::routing::{MethodRouter, get, post};
 use super::App;
 
 /// The routes of the API, without those of the console and the manual.
-pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 23] {
+pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 24] {
     [
         (
             "/topics",
@@ -44,6 +45,7 @@ pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 23] {
         ("/topics/{topic}/occupancy", get(presence::subscriber_count)),
         ("/topics/{topic}/sse", get(subscribe::stream_one_topic)),
         ("/messages", post(messages::publish)),
+        ("/publishes", post(publishes::publish)),
         ("/policies", get(policies::list)),
         ("/policies/{pattern}", get(policies::get).put(policies::set).delete(policies::delete)),
         ("/users/{user}", get(users::get)),

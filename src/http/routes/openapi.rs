@@ -18,7 +18,7 @@ use utoipa::openapi::security::{
 use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
 
 use super::{
-    cluster, cursor, health, history, matching_topics, messages, metrics_page, policies, presence, publish,
+    cluster, cursor, health, history, matching_topics, messages, metrics_page, policies, presence, publish, publishes,
     revocations, streams, subscribe, tickets, topics, users,
 };
 use crate::http::ErrorCode;
@@ -42,6 +42,7 @@ use crate::http::problem::PROBLEM_JSON;
         matching_topics::delete,
         publish::publish,
         messages::publish,
+        publishes::publish,
         history::page,
         policies::list,
         policies::get,
@@ -137,6 +138,8 @@ fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
             [TOPIC_ERRORS, BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &idempotency, &own, writer_seq, &capacity]
                 .concat()
         }
+        // The problems of single lines are in the body of a success.
+        "publishEach" => [BODY_ERRORS, &[ErrorCode::InvalidKey]].concat(),
         // A foreign cursor is from another cluster, or from before a disaster recovery.
         "readMessages" => {
             let own = [ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::ForeignCursor];

@@ -41,7 +41,7 @@ pub(crate) const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const MESSAGE_SIZE_SETTING: &str = "message-bytes-max";
 
-pub(super) const NDJSON: &str = "application/x-ndjson";
+const NDJSON: &str = "application/x-ndjson";
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -127,12 +127,11 @@ pub(crate) async fn publish(
         app.reject_mistaken_route(&topic.name)?;
     }
 
-    let mut admission = PublishAdmission::begin(&app, &requester, messages.len())?;
-    let stored = store_messages(&app, &mut admission, topic.name, messages, &line_numbers, age, first_writer_seq).await;
-    admission.settle(stored.as_deref());
+    let publish = Publish { topic: topic.name, messages, line_numbers, age, first_writer_seq };
+    let mut stored = admit_and_store(&app, &requester, publish).await?;
+    app.redact_seqs(&requester.caller, &mut stored);
 
-    let mut stored = stored?;
-    let status = app.redact_seqs_and_choose_status(&requester.caller, &mut stored);
+    let status = status_of(&stored);
     Ok(match stored.as_slice() {
         [one] if !is_batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
         stored => {
@@ -142,16 +141,38 @@ pub(crate) async fn publish(
     })
 }
 
-/// Validates and writes the messages. `line_numbers` has their line numbers in a batch, and is empty for a single
-/// message.
+/// Messages for one topic, which are stored atomically.
+#[derive(Debug)]
+pub(crate) struct Publish {
+    pub(super) topic: TopicName,
+    pub(super) messages: Vec<NewMessage>,
+    /// The line number of each message of a batch. It is empty for a single message.
+    pub(super) line_numbers: Vec<usize>,
+    pub(super) age: Option<(Duration, Instant)>,
+    pub(super) first_writer_seq: Option<WriterSeq>,
+}
+
+/// Applies the limits to a publish that the caller is permitted to make, and writes it.
+pub(super) async fn admit_and_store(
+    app: &App,
+    requester: &Requester,
+    publish: Publish,
+) -> Result<Vec<Stored>, Problem> {
+    let mut admission = PublishAdmission::begin(app, requester, publish.messages.len())?;
+    let stored = store_messages(app, &mut admission, publish).await;
+    admission.settle(stored.as_deref());
+    stored
+}
+
+/// 200 if all messages were duplicates, and otherwise 201.
+pub(super) fn status_of(stored: &[Stored]) -> StatusCode {
+    if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
+}
+
 async fn store_messages(
     app: &App,
     admission: &mut PublishAdmission<'_>,
-    topic: TopicName,
-    mut messages: Vec<NewMessage>,
-    line_numbers: &[usize],
-    age: Option<(Duration, Instant)>,
-    first_writer_seq: Option<WriterSeq>,
+    Publish { topic, mut messages, line_numbers, age, first_writer_seq }: Publish,
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
     let at_line = |problem: Problem, at: usize| match line_numbers.get(at) {
@@ -240,7 +261,7 @@ impl FromRequest<Arc<App>> for PublishPayload {
                 let text = text.map_err(|problem| problem.with_size_limit_setting(MESSAGE_SIZE_SETTING))?;
                 Ok(Self::One(parse_message(&text, key)?))
             }
-            NDJSON => Ok(Self::Batch(parse_batch(&read_batch(app, &parts, body).await?, message_bytes_max)?)),
+            NDJSON => Ok(Self::Batch(parse_batch(&read_lines(app, &parts, body).await?, message_bytes_max)?)),
             _ => Err(body::unsupported_media_type("application/json` or `application/x-ndjson")),
         }
     }
@@ -268,7 +289,11 @@ fn unquote_key(key: &str) -> Cow<'_, str> {
     quoted.chars().filter(keep).collect()
 }
 
-pub(super) async fn read_batch(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Problem> {
+/// Reads an NDJSON body.
+pub(super) async fn read_lines(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Problem> {
+    if body::media_type(&parts.headers)? != NDJSON {
+        return Err(body::unsupported_media_type(NDJSON));
+    }
     if idempotency_key(&parts.headers)?.is_some() {
         let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
         return Err(Problem::new(ErrorCode::InvalidKey, detail));
@@ -299,11 +324,19 @@ pub(super) fn check_line_length(line: &[u8], message_bytes_max: usize) -> Result
 
 /// The messages of a batch, each with the number of its line.
 pub(crate) fn parse_batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize, NewMessage)>, Problem> {
+    parse_messages(numbered_lines(text)?, message_bytes_max)
+}
+
+/// Parses the numbered messages of one topic, of which there is at least one.
+pub(super) fn parse_messages<'a>(
+    lines: impl IntoIterator<Item = (usize, &'a [u8])>,
+    message_bytes_max: usize,
+) -> Result<Vec<(usize, NewMessage)>, Problem> {
     let parse = |(number, line): (usize, &[u8])| {
         let message = check_line_length(line, message_bytes_max).and_then(|()| parse_message(line, None));
         Ok((number, message.map_err(|problem| problem.at_line(number))?))
     };
-    let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
+    let messages: Vec<_> = lines.into_iter().map(parse).collect::<Result<_, Problem>>()?;
 
     if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
         return Err(Problem::new(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
@@ -375,16 +408,14 @@ impl App {
         self.node.derive_idempotency_keys(topic, messages, scope.as_ref());
     }
 
-    /// Clears the seq of messages sent to inboxes that the caller may not inspect. Returns 200 if all messages were
-    /// duplicates, and otherwise 201.
-    pub(super) fn redact_seqs_and_choose_status(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
-        for Stored { message, .. } in stored.iter_mut() {
+    /// Clears the seq of messages sent to inboxes that the caller may not inspect.
+    pub(super) fn redact_seqs(&self, caller: &Caller, stored: &mut [Stored]) {
+        for Stored { message, .. } in stored {
             if self.is_inbox(&message.topic) && caller.check_topic_access(None, &message.topic).is_err() {
                 // The seq would reveal how many messages the inbox's owner gets.
                 message.seq = Seq::new(0);
             }
         }
-        if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
     }
 
     /// Checks whether the caller may end the topic. `has_caught_up_with_leader` ensures that a request waits for the

@@ -74,6 +74,7 @@ fn fuzz_bodies() {
         r#"{"value":{"a":[1,-2.5e3,null,"\ud83d\ude00"]},"type":"paid","headers":{"a":"b"},"key":"k"}"#,
         "{\"value\":1}\n{\"value\":[[[[]]]],\"key\":\"x\"}\n",
         r#"{"name":"orders:1","retention":{"maxMessages":5,"maxBytes":100,"maxAgeSeconds":60},"presence":true}"#,
+        r#"{"topic":"a","messages":[{"value":1,"key":"k"},{"value":null,"end":true}],"ageMs":5,"writerSeq":1}"#,
         // A request for a stream ticket.
         r#"{"topics":["a"],"match":["b:*"],"lifeSeconds":60}"#,
         r#"{"token":"t"}"#,
@@ -82,6 +83,7 @@ fn fuzz_bodies() {
         |input| {
             let _ = (publish::parse_message(input, None), publish::parse_batch(input, 64 * 1024));
             let _ = crate::http::routes::messages::parse_line(input, 64 * 1024);
+            let _ = crate::http::routes::publishes::parse_lines(input, 64 * 1024, tokio::time::Instant::now());
             read_body::<NewTopic>(input);
             read_body::<NewTicket>(input);
             read_body::<NewRevocation>(input);

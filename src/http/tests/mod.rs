@@ -32,6 +32,7 @@ mod reserve;
 mod retention;
 mod revocations;
 mod senders;
+mod separate_publishes;
 mod sockets;
 mod stream_tickets;
 mod streams;

@@ -21,9 +21,11 @@ async fn messages_of_inboxes_and_named_topics_say_who_sent_them() {
         assert_eq!([single.at("/headers/a"), single.at("/headers/repl.sender")], [json!("b"), sender.clone()]);
         api.send_as(&eve, ndjson(&path, r#"{"value":2}"#)).await;
         api.send_as(&eve, ndjson("/messages", json!({ "topic": topic, "value": 3 }).to_string())).await;
+        let line = json!({ "topic": topic, "messages": [{ "value": 4 }] });
+        api.send_as(&eve, ndjson("/publishes", line.to_string())).await;
         let stored = api.get_as(&reader, &format!("{path}/messages")).await.json();
         let senders = stored["messages"].as_array().unwrap().iter().map(|one| &one["headers"]["repl.sender"]);
-        assert_eq!(senders.collect::<Vec<_>>(), [&sender; 3], "{topic}");
+        assert_eq!(senders.collect::<Vec<_>>(), [&sender; 4], "{topic}");
     }
 }
 
