@@ -2,10 +2,14 @@
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal};
+use std::sync::LazyLock;
+
+/// Whether standard output is a terminal. Asking is a system call, which would cost as much as printing a message.
+pub(super) static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
 
 /// Escapes a text if standard output is a terminal. Programs get it unchanged.
 pub(super) fn for_stdout(text: &str) -> Cow<'_, str> {
-    if io::stdout().is_terminal() { escaped(text).into() } else { text.into() }
+    if *IS_TERMINAL { escaped(text).into() } else { text.into() }
 }
 
 /// Replaces [special](is_special) characters with `\uXXXX` escapes. JSON strings in the text keep their values.

@@ -1,7 +1,7 @@
 //! Output of commands that keep running: results on standard output, and notices on standard error.
 
 use std::error::Error;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 
 use tokio::io::Interest;
@@ -22,7 +22,7 @@ pub(super) fn print(line: &str) -> io::Result<usize> {
 
 /// Separates the columns of a line: spaces on a terminal, else a tab for programs.
 pub(super) fn separator() -> &'static str {
-    if io::stdout().is_terminal() { "  " } else { "\t" }
+    if *escape::IS_TERMINAL { "  " } else { "\t" }
 }
 
 /// Runs `printing`, but fails with a broken pipe as soon as the reader of standard output exits. Otherwise only the
