@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help start run check test verify verify-core test-released test-kubernetes test-machine repeat fix macos arm64 newest cargo-install packages chaos crashes mutants scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd providers golden licences pictures bench bench-released bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help start run check test verify verify-core test-released test-kubernetes test-machine repeat fix macos arm64 newest cargo-install packages chaos crashes mutants scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd providers golden licences pictures bench bench-released bench-clients bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 # Lists the targets that have a `##` comment, under the `##@` headings.
 help:
@@ -213,6 +213,16 @@ bench-released: ## Compare today's release build with that of FROM under stress,
 	$(CARGO) build --release --locked --workspace $(if $(PROGRAM),--bin repl-bench,--bins)
 	"$(TARGET)/release/repl-bench" released --old "$(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl)" \
 		$(if $(PROGRAM),--repl "$(PROGRAM)") $(addprefix --situations=,$(SITUATIONS)) $(addprefix --seed=,$(SEED)) $(ARGS)
+
+# Existing programs: make bench-clients OLD_PROGRAM=path/to/repl PROGRAM=path/to/repl. A part: ARGS="sign responses --language python".
+bench-clients: ## Compare the CPU time of the clients with that of their peers, and fail if a required figure is missed (4 minutes)
+	bench/peers/install nats redis
+	$(if $(OLD_PROGRAM),,tests/verify/build-revision $(FROM) $(TARGET)/bench-released release)
+	$(if $(PROGRAM),,$(CARGO) build --release --locked --bin repl)
+	bench/clients/install $(FROM) "$(TARGET)/bench-clients"
+	"$(TARGET)/bench-clients/current/venv/bin/python" bench/clients/main.py --installed "$(TARGET)/bench-clients" \
+		--program "$(abspath $(or $(PROGRAM),$(TARGET)/release/repl))" --nats-server "$(TARGET)/peers/bin/nats-server" \
+		--old-program "$(abspath $(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl))" $(ARGS)
 
 bench-production: ## Compare with other brokers under browser workloads only: TLS, HTTP/2, tokens, a topic for each user (7 minutes)
 	-bench/peers/install nchan centrifugo
