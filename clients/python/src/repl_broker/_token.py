@@ -1,9 +1,10 @@
 """Signs tokens, as `repl token create` does."""
 
 import codecs
+import functools
 import secrets
 import time
-from typing import Literal
+from typing import Any, Literal
 
 import jwt
 
@@ -11,6 +12,9 @@ from ._names import Names, listed
 from ._topic_name import Id, id_text
 
 SECRET_BYTES_MIN = 32
+
+# How many loaded keys are cached, for an application that has a key for each tenant.
+CACHED_KEYS_MAX = 256
 
 # The whitespace that a node strips from a secret. The default of `bytes.strip` also includes the vertical tab.
 WHITESPACE = b" \t\n\f\r"
@@ -60,32 +64,39 @@ def sign_token(
         TypeError: The subject is not a non-empty string, an integer or a UUID.
         ValueError: The secret is shorter than 32 bytes, or is a key in PEM format.
     """
-    now = int(time.time())
-    patterns = {"publish": publish, "subscribe": subscribe, "manage": manage, "presence": presence}
-    flags = {"service": service, "admin": admin, "lift": lift}
-    # Unset permissions are omitted, which keeps the token short.
-    rights = {name: listed(each) for name, each in patterns.items() if each}
-    claims = {
-        "sub": None if subject is None else id_text(subject),
-        "iat": now,
-        "exp": now + expires_in,
-        "jti": token_id or secrets.token_urlsafe(12),
-        "aud": audience,
-        "iss": issuer,
-        "repl": _without_none(data=data, **rights, **{name: True for name, is_set in flags.items() if is_set}),
-    }
+    # Unset permissions and claims are omitted, which keeps the token short.
+    rights: dict[str, object] = {} if data is None else {"data": data}
+    for name, patterns in ("publish", publish), ("subscribe", subscribe), ("manage", manage), ("presence", presence):
+        if patterns:
+            rights[name] = listed(patterns)
+    for name, is_set in ("service", service), ("admin", admin), ("lift", lift):
+        if is_set:
+            rights[name] = True
 
+    now = int(time.time())
+    claims: dict[str, object] = {} if subject is None else {"sub": id_text(subject)}
+    claims.update(iat=now, exp=now + expires_in, jti=token_id or secrets.token_urlsafe(12))
+    if audience is not None:
+        claims["aud"] = audience
+    if issuer is not None:
+        claims["iss"] = issuer
+    claims["repl"] = rights
+
+    headers = None if key_id is None else {"kid": key_id}
+    return jwt.encode(claims, _load(bytes(key) if isinstance(key, bytearray) else key, algorithm), algorithm, headers)
+
+
+@functools.lru_cache(CACHED_KEYS_MAX)
+def _load(key: str | bytes, algorithm: str) -> Any:  # noqa: ANN401 (depends on PyJWT's version)
+    """Loading an RSA key tests its primes, which takes a hundred times as long as signing."""
     key = (_unquoted(key).encode() if isinstance(key, str) else key).removeprefix(codecs.BOM_UTF8)
     if algorithm == "HS256":
         key = _secret(key)
 
     # PyJWT 2.16 has added `Key`, and deprecated raw keys.
-    signing_key = jwt.Key.load(key, algorithm) if hasattr(jwt, "Key") else key
-    return jwt.encode(_without_none(**claims), signing_key, algorithm, _without_none(kid=key_id))
-
-
-def _without_none(**members: object) -> dict[str, object]:
-    return {name: member for name, member in members.items() if member is not None}
+    if hasattr(jwt, "Key"):
+        return jwt.Key.load(key, algorithm)
+    return jwt.get_algorithm_by_name(algorithm).prepare_key(key)
 
 
 def _unquoted(text: str) -> str:
