@@ -18,6 +18,8 @@ Encoder: TypeAlias = Callable[[Any], object] | type[json.JSONEncoder]
 
 SAME_KEYS = "two keys of a dict would be the same in JSON, as 1 and '1' are: rename one"
 
+ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
 
 class Model(Protocol):
     """A pydantic model."""
@@ -99,11 +101,15 @@ def iterates_over_fields(value: object) -> bool:
 
 
 def compact(plain: object) -> str:
-    return json.dumps(plain, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return ENCODER.encode(plain)
 
 
 def parse(text: str) -> Any:  # noqa: ANN401 (as `json.loads`)
-    return json.loads(text, parse_int=_integer)
+    # With an option, `json.loads` is slower: it builds a decoder for each call, and calls back for each integer.
+    try:
+        return json.loads(text)
+    except ValueError:
+        return json.loads(text, parse_int=_integer)
 
 
 def _check_model(model: Model, converted: object) -> None:

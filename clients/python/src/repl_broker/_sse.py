@@ -4,7 +4,6 @@ It works on bytes, because `iter_lines` of httpx also ends a line at U+2028 and 
 """
 
 import codecs
-import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -13,8 +12,6 @@ EVENT_BYTES_MAX = 16 * 1024 * 1024
 
 # How much text that isn't valid SSE is kept for an error message.
 STRAY_CHARS_MAX = 1_000
-
-LINE_END = re.compile(rb"\r\n|\n|\r")
 
 
 class StreamEvent(NamedTuple):
@@ -47,8 +44,11 @@ class Parser:
             return
 
         # A CRLF may be split between two chunks.
-        *ends, rest = LINE_END.split(chunk.removeprefix(b"\n") if self._is_after_cr else chunk)
+        text = chunk.removeprefix(b"\n") if self._is_after_cr else chunk
         self._is_after_cr = chunk.endswith(b"\r")
+        if b"\r" in text:
+            text = text.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        *ends, rest = text.split(b"\n")
 
         for end in ends:
             line = bytes(self._line) + end
