@@ -20,6 +20,11 @@ const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
 /** Some readers of `.env` files leave the quotes in a variable. */
 const QUOTED = /^(["'])(.*)\1$/s
 
+/** How many imported keys are kept. Importing an RSA key takes longer than signing with it. */
+const IMPORTED_KEYS_MAX = 16
+
+const importedKeys = new Map<string, CryptoKey>()
+
 /**
  * Signs a text. The key is trimmed in the same way as on a node: a string like an environment variable, and bytes like
  * a secret file. Error messages never contain the key.
@@ -28,15 +33,23 @@ export async function sign(text: string, key: string | Uint8Array, algorithm: Si
   const parameters = PARAMETERS[algorithm]
   if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
 
-  const content = binaryString(typeof key === 'string' ? variableValue(key) : key)
-  const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
+  const id = typeof key === 'string' ? `${algorithm} text ${key}` : `${algorithm} bytes ${binaryString(key)}`
+  let imported = importedKeys.get(id)
+  if (!imported) {
+    const content = binaryString(typeof key === 'string' ? variableValue(key) : key)
+    imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
+    if (importedKeys.size >= IMPORTED_KEYS_MAX) importedKeys.clear()
+    importedKeys.set(id, imported)
+  }
   return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))
 }
 
 /** Converts data to a string with one character for each byte, as `btoa` expects. */
 export function binaryString(data: string | Uint8Array): string {
   const bytes = typeof data === 'string' ? new TextEncoder().encode(data) : data
-  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')
+  let text = ''
+  for (const byte of bytes) text += String.fromCharCode(byte)
+  return text
 }
 
 function variableValue(text: string): string {
