@@ -145,6 +145,7 @@ function reportChanges(
   for (const [id, member] of before) if (!now.has(id)) runCallback(() => onLeave?.(member))
   for (const [id, member] of now) {
     const previous = before.get(id)
+    if (previous === member) continue
     if (!previous || previous.since !== member.since) runCallback(() => onJoin?.(member))
     else if (JSON.stringify(previous.data) !== JSON.stringify(member.data)) runCallback(() => onUpdate?.(member))
   }
