@@ -43,6 +43,7 @@ pub(crate) struct PublishBody<'a> {
     writer_seq: Option<NonZeroU64>,
 }
 
+/// The outcomes of separate publishes.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ResultsBody {
     /// One result for each line of the request, in the same order.
