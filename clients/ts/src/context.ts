@@ -1,11 +1,13 @@
 import {createBuffering, type Buffering} from './buffering.js'
 import {systemClock, type Clock} from './clock.js'
+import type {Lingerers} from './linger.js'
 import {createNeeds, type Needs} from './needs.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
 import type {UselessRenewal} from './renewal.js'
 import {withLiveConnections} from './runtime.js'
+import type {Sharing} from './sharing.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 import type {Schemas} from './topic-map.js'
@@ -51,6 +53,9 @@ export interface Context {
   readonly schemas: Schemas | undefined
   readonly onGap: ClientOptions['onGap']
   readonly takeTurn: TakeTurn
+  /** @internal */
+  readonly sharing: Sharing
+  readonly lingerers: Lingerers
 }
 
 export function createContext({
@@ -111,5 +116,7 @@ export function createContext({
     schemas,
     onGap,
     takeTurn: createTurns(),
+    sharing: {pauses: 0, pausedUntil: -Infinity},
+    lingerers: new Map(),
   }
 }

@@ -200,6 +200,13 @@ export const BATCH_CHARS_MAX = 200_000
 export const BATCH_CHARS_MIN = 1_000
 export const BATCH_GROWTH = 1.1
 
+/**
+ * How long topics don't share requests after their own routes have stored what a shared request could not. The pause
+ * doubles each time that this happens again.
+ */
+export const SHARING_PAUSE_MS_MIN = 5_000
+export const SHARING_PAUSE_MS_MAX = 300_000
+
 /** The default retry timeout of a publish with `latest: true`, whose value soon becomes stale. */
 export const LATEST_RETRY_TIMEOUT_MS = 2_000
 

@@ -49,6 +49,7 @@ export interface Nodes {
   choose(preferred?: readonly string[], choice?: Choice): Promise<Node>
   /** The addresses of the known nodes. There are none until `choose` has been called. */
   urls(): string[]
+  at(url: string | undefined): Node | undefined
   /** How long an operation has to wait until it may try any node again. */
   waitMs(tried: TriedNodes): number
   /** Records a failure. The node is avoided for at least `avoidMs`, and the list of nodes is out of date. */
@@ -150,6 +151,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       return difference < 0 ? other : one
     },
     urls: () => known.map(({url}) => url),
+    at: (url) => known.find((node) => node.url === url),
     waitMs,
     failed(node, avoidMs) {
       staleAt = 0

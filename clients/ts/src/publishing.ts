@@ -6,7 +6,7 @@ import {LATEST_BACKOFF_MS_MAX, LATEST_RETRY_TIMEOUT_MS} from './limits.js'
 import type {Acknowledgement} from './message.js'
 import {checkPublishOptions, messageJson, PUBLISH_RETRY_TIMEOUT_MS, topicPath, type PublishOptions} from './publish.js'
 import {createEndGuard, createQueue, type Batch, type Line, type Outgoing, type Queue} from './queue.js'
-import {randomKey} from './random.js'
+import {messageKey} from './random.js'
 import {request, userChanged, type Attempts} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
@@ -50,6 +50,9 @@ export function createPublish(
 
   const open = (topic: string): Destination => {
     const queue = createQueue<Publish>({
+      topic,
+      context,
+      isSendable: (line, user) => !line.successor && !isOfOtherUser(line, user),
       post: (batch) => post(context, destination, batch),
       onIdle: () => destinations.delete(topic),
     })
@@ -59,7 +62,7 @@ export function createPublish(
   }
 
   return (topic, value, options = {}) => {
-    const {latest, key = latest ? undefined : randomKey(), headers, type, end, signal} = options
+    const {latest, key = latest ? undefined : messageKey(), headers, type, end, signal} = options
     const {patienceMs = latest ? LATEST_RETRY_TIMEOUT_MS : PUBLISH_RETRY_TIMEOUT_MS} = options
     if (latest && (key || end)) throw new TypeError('latest excludes key and end')
 
@@ -116,6 +119,10 @@ export function createPublish(
   }
 }
 
+function isOfOtherUser(line: Publish, user: string): boolean {
+  return (line.user !== undefined && line.user !== user) || line.hasUserChanged()
+}
+
 /** Lets a `latest` value replace the pending ones of the same type. */
 function replaceOlder(latest: Destination['latest'], line: Publish & Line): void {
   for (const older of latest) {
@@ -133,9 +140,8 @@ async function post(context: Context, destination: Destination, batch: Batch<Pub
   const attempts: Attempts = {
     content(user) {
       for (const line of open) {
-        const isOtherUser = line.user !== undefined && line.user !== user
         if (line.successor) line.resolve(line.successor)
-        else if (isOtherUser || line.hasUserChanged()) line.reject(userChanged())
+        else if (isOfOtherUser(line, user)) line.reject(userChanged())
       }
       return batch.content()
     },

@@ -33,7 +33,16 @@ export interface Attempts {
  */
 export function request(
   context: Context,
-  {patienceMs: retryTimeoutMs = 30_000, shrink, onContentRejected, origin, isOfPreviousUser, ...init}: Request,
+  {
+    patienceMs: retryTimeoutMs = 30_000,
+    shrink,
+    onContentRejected,
+    origin,
+    sender = origin?.[1],
+    failure,
+    isOfPreviousUser,
+    ...init
+  }: Request,
   custom?: Attempts,
 ): Promise<ApiResponse> {
   const {clock, states, tokens, needs, timeoutMs, closing} = context
@@ -50,7 +59,7 @@ export function request(
   const stopWatchingClose = onAbort(closing.signal, abortIfCookieIsStale)
   const stopForwarding = forwardAbort(init.signal, abort)
 
-  const [ageMs, earlierSender] = origin ?? [stopwatch(clock)]
+  const ageMs = origin?.[0] ?? stopwatch(clock)
   /** The time spent waiting after 429 responses, counted only while every attempt so far was rejected with 429. */
   let limitedMs = 0
   /**
@@ -91,7 +100,7 @@ export function request(
   const isRepeatable = (sent: Request): boolean => {
     const neededMs = 3 * WAKEUP_TIMEOUT_MS
     const hasTime = custom ? custom.hasTime(neededMs) : ageMs() + neededMs <= retryTimeoutMs
-    return hasTime && (!isWrite || sent.expects === 'seq')
+    return hasTime && (!isWrite || sent.expects === 'seq' || sent.expects === 'results')
   }
 
   let isRetry = isInDoubt
@@ -100,8 +109,6 @@ export function request(
   let body = ''
   /** The user of the last attempt. */
   let user: string | undefined
-  /** The only user as whom the request may be sent. It is set at the first backoff. */
-  let sender = earlierSender
   const hasUserChanged = watchUser(tokens)
 
   const need = needs ? needOf(init) : {}
@@ -153,6 +160,7 @@ export function request(
       }
     },
     pause: async (ms, error) => {
+      // From the first backoff on, the request may be sent only as this user.
       sender ??= user ?? presumedUser
       isInDoubt ||= error.status !== 429
       if (!isInDoubt) limitedMs += Math.min(ms, error.retryMs)
@@ -170,6 +178,7 @@ export function request(
       return isPublish ? 'publish' : 'other'
     },
     method,
+    failure,
     key: () => need.publish?.join() ?? path.replace(/\?.*/, ''),
     onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? [sentMs, user] : undefined),
     signal,

@@ -1,6 +1,6 @@
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
-import {send, unavailable} from './http.js'
+import {send, unavailable, type Failure} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
@@ -25,6 +25,8 @@ export interface Operation<T> extends RenewalOptions {
   attempt(url: string, token: string | undefined, markHealthy: () => void): Promise<T>
   /** Waits before the next attempt; `error` is why the last one failed. Throws to give up. */
   pause(ms: number, error: UnavailableError, diagnosis?: Diagnosis): Promise<void>
+  /** The outcome of a first attempt that was made elsewhere. */
+  readonly failure?: Failure | undefined
   /** Nodes to try first. */
   nextNodes?(): readonly string[]
   /** The kind of request that the last attempt has sent. Streams don't have this method. */
@@ -52,6 +54,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
   const tried = new Map<string, number>()
   /** The rejections that were specific to this operation: a test request right afterwards did reach the broker. */
   let confirmed: {url: string; status: number | undefined; at: number}[] = []
+  let {failure} = operation
   let failures = 0
   let {interruptions} = wakeups
   /** Whether the token fetch after a gateway's last rejection has failed. */
@@ -64,6 +67,11 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     let error: UnavailableError
     try {
       throwIfAborted(signal)
+      if (failure) {
+        node = nodes.at(failure.url)
+        throw failure.error
+      }
+
       const chosen = await nodes.choose(nextNodes?.(), {limit, tried, isRequest})
       throwIfAborted(signal)
       token = await tokens.get()
@@ -86,6 +94,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       }
       return await attempt(node.url, token, markHealthy)
     } catch (caught) {
+      failure = undefined
       // An abort is not the node's failure.
       throwIfAborted(signal)
       if (caught instanceof UnavailableError) error = caught

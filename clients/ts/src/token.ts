@@ -353,8 +353,11 @@ export function userOf(token: string | undefined): string {
 
 /** The claims of a JWT, unverified; none for any other token. */
 function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: unknown}} {
+  const [, payload] = token.split('.')
+  if (!payload) return {}
+
   try {
-    const json = atob((token.split('.')[1] as string).replace(/-/g, '+').replace(/_/g, '/'))
+    const json = atob(payload.replace(/-/g, '+').replace(/_/g, '/'))
     // A long numeric `sub` is parsed as a string. As a number, it could be rounded to another user's id.
     return Object(JSON.parse(json.replace(/("sub":\s*)(\d{16,})/, '$1"$2"')))
   } catch {

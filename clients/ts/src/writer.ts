@@ -1,6 +1,8 @@
 import type {Client} from './client.js'
 import {systemClock} from './clock.js'
 import {RefusedError, ReplError} from './error.js'
+import {contextOf} from './internals.js'
+import {linger, type Linger, type Lingerers} from './linger.js'
 import type {Acknowledgement} from './message.js'
 import {EVENT_CHARS_MAX} from './parser.js'
 import {HEARTBEAT, split, textOf} from './parts.js'
@@ -10,9 +12,6 @@ import {createPublisherQueue, type PublisherOptions} from './publisher.js'
 import type {Outgoing} from './queue.js'
 import {randomKey} from './random.js'
 import {sleep} from './signal.js'
-
-/** How long chunks are collected for a batch. Without a delay, nearly every chunk would need its own request. */
-const LINGER_MS = 30
 
 /** The retry timeout for the final message that reports a failure. */
 const FAILURE_PATIENCE_MS = 30_000
@@ -52,19 +51,19 @@ interface Entry extends Outgoing {
 }
 
 export function createWriter(
-  client: Pick<Client, 'request'>,
+  client: Pick<Client, 'request' | 'onState'>,
   topic: string,
-  {hasUserChanged, signal, append, lingerMs = LINGER_MS}: WriterOptions,
+  {hasUserChanged, signal, append, lingerMs}: WriterOptions,
 ): Writer {
   const prefix = append ? randomKey() : 'piece'
   const failure = new AbortController()
+  const lingerers: Lingerers = contextOf(client)?.lingerers ?? new Map()
   /** Messages that are not acknowledged, in their order. */
   const backlog: Entry[] = []
   /** Pending while the backlog is being stored. After a failure it stays rejected. */
   let storing: Promise<void> | undefined
-  /** Resolves when the oldest unsent chunk has waited for `lingerMs`. */
-  let lingering: Promise<void> | undefined
-  let stopLingering = (): void => {}
+  /** The wait of the unsent chunks. */
+  let lingering: Linger | undefined
   let pieces = 0
   let acknowledged = 0
   let charsSinceFlush = 0
@@ -132,18 +131,9 @@ export function createWriter(
     if (failed) splitFirst(failed.reason)
   }
 
-  const linger = (): Promise<void> =>
-    new Promise((resolve) => {
-      const timer = setTimeout(resolve, lingerMs)
-      stopLingering = () => {
-        clearTimeout(timer)
-        resolve()
-      }
-    })
-
   const storeSoon = async (): Promise<void> => {
     while (backlog.length > 0) {
-      await lingering
+      await lingering?.over
       lingering = undefined
       await send(signal ? {signal} : {})
     }
@@ -153,7 +143,7 @@ export function createWriter(
   const enqueue = (json: string): void => {
     backlog.push({json, key: nextKey()})
     pieces++
-    lingering ??= linger()
+    lingering ??= linger(lingerers, lingerMs)
     if (!storing) {
       storing = storeSoon()
       storing.catch(() => failure.abort())
@@ -169,8 +159,7 @@ export function createWriter(
   }
 
   const flush = async (): Promise<void> => {
-    charsSinceFlush = 0
-    stopLingering()
+    lingering?.hurry()
     await storing
   }
 
@@ -196,7 +185,11 @@ export function createWriter(
 
       // A fast source has to wait for the broker now and then, so that the backlog stays bounded.
       charsSinceFlush += json.length
-      if (pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) await flush()
+      if (pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) {
+        charsSinceFlush = 0
+        lingering?.end()
+        await storing
+      }
     },
     startHeartbeats(intervalMs) {
       const stop = new AbortController()
@@ -205,7 +198,9 @@ export function createWriter(
     },
     flush,
     end() {
-      storing = end({value: null}, {})
+      const wait = linger(lingerers, lingerMs)
+      wait.hurry()
+      storing = wait.over.then(() => end({value: null}, {}))
       return storing
     },
     async endAsFailed(cause) {

@@ -16,7 +16,7 @@ const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
-const CORE_BYTES_MAX = 24_500
+const CORE_BYTES_MAX = 25_700
 const SHARED_BYTES_MAX = 3_460
 const REACT_BYTES_MAX = 2_074
 /** With `useRows` and `useSubscription`, which only their users download. */

@@ -48,6 +48,9 @@ export const TAB_ACTIONS: readonly Action[] = [
 /** Every scenario with `for await` loops has these too. */
 export const LOOP_ACTIONS: readonly Action[] = [startLoop, startLoop]
 
+/** Every scenario with publishes to several topics at once has these too. */
+export const SHARING_ACTIONS: readonly Action[] = [publishToSeveralTopics, publishToSeveralTopics]
+
 /** A scenario has some of these features, since a few that meet often find more than all at once. */
 export const FEATURES: Readonly<Record<string, readonly Action[]>> = {
   history: [subscribeWithHistory, subscribeWithHistory, showLastValues],
@@ -128,6 +131,20 @@ function resubscribeAfterEachMessage(page: Page, random: Random): void {
 function publishFromPage(page: Page, random: Random): void {
   const topic = random.pick(['chat', 'chat', 'jobs', 'none', 'room:1'])
   repeat(page, random.pick([1, 3]), random.pick([0, 40]), () => publish(page, topic))
+}
+
+/** The publishes share a request. The user may lack a permission for some, and the firewall may reject one. */
+function publishToSeveralTopics(page: Page, random: Random): void {
+  const {settings, journal} = page.world
+  const topics = [...OPEN_TOPICS, ...ROOMS, FORBIDDEN_TOPIC]
+  journal.record('publish to several topics')
+  repeat(page, random.pick([1, 3]), random.pick([0, 40]), () => {
+    for (let left = random.between(2, 5); left > 0; left--) publish(page, random.pick(topics))
+  })
+
+  if (!settings.hasFaults || !random.oneIn(5)) return
+  page.world.recordFault('firewall')
+  publish(page, 'chat', {text: BLOCKED})
 }
 
 /** As a page publishes its mouse position. Sometimes the client has no token meanwhile, and can't fetch one. */

@@ -105,6 +105,9 @@ const CASES: Record<string, (session: Session) => Promise<void>> = {
 
     const publish = {method: 'POST', headers: {'Content-Type': 'application/json'}, body: '{"value":1}'}
     for (const topic of ['chat', 'secret']) await session.request(`/topics/${topic}`, publish)
+    const lines = ['chat', 'jobs', 'secret'].map((topic) => JSON.stringify({topic, messages: [{value: 1}]}))
+    const headers = {'Content-Type': 'application/x-ndjson'}
+    await session.request('/publishes', {method: 'POST', headers, body: lines.join('\n')})
 
     session.signIn({subscribe: ['chat']}, -600)
     for (const path of ['/sse?topic=chat', '/sse', '/cursor', '/livez', '/readyz']) await session.request(path)

@@ -16,6 +16,7 @@ const COVERAGE = {
   lifecycle: ['unsubscribe', 'effect runs again', 'close'],
   deliveries: ['message', 'gap (retention)', 'gap (recreated)', 'gap (epoch)', 'deletion'],
   publishes: ['acknowledged', 'acknowledged again', 'publish fails (topic-not-found)'],
+  sharing: ['publish to several topics'],
   latest: ['publish (latest)', 'replaced'],
   tabs: ['tab closes (hub in a tab)', 'tab closes (hub in a worker)'],
   users: ['sign in', 'sign out', 'publish fails (user-changed)', 'subscription fails (unauthenticated)'],

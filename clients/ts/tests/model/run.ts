@@ -1,4 +1,4 @@
-import {BASIC_ACTIONS, FEATURES, load, LOOP_ACTIONS, TAB_ACTIONS, type Action} from './actions.js'
+import {BASIC_ACTIONS, FEATURES, load, LOOP_ACTIONS, SHARING_ACTIONS, TAB_ACTIONS, type Action} from './actions.js'
 import {useCookies} from './cookies.js'
 import {FAULTS} from './faults.js'
 import type {Library} from './library.js'
@@ -26,9 +26,10 @@ const IDLE_AFTER_MS = 10_000
 export async function run(library: Library, seed: number): Promise<World> {
   const random = new Random(seed)
   const settings = drawSettings(random)
-  // The seed itself selects cookies and loops, so that the seeds of known bugs, which are odd, keep their scenarios.
+  // The seed itself selects these, so that the seeds of known bugs, which are odd, keep their scenarios.
   const hasCookies = seed % 10 === 0 && settings.runtime !== 'server'
   const loopActions = seed % 4 === 0 ? LOOP_ACTIONS : []
+  const sharingActions = seed % 8 === 2 ? SHARING_ACTIONS : []
 
   const world = new World(hasCookies ? {...settings, connections: Infinity} : settings, random.fork())
   const restoreGlobals = replaceGlobals(world)
@@ -39,7 +40,7 @@ export async function run(library: Library, seed: number): Promise<World> {
     }
 
     const page = new Page(world, library)
-    await act(page, random, loopActions)
+    await act(page, random, [...loopActions, ...sharingActions])
     if (world.settings.ending !== 'close early') await recover(page)
     await end(page)
     return world

@@ -5,7 +5,7 @@ import {once} from 'node:events'
 import process from 'node:process'
 
 import {createRuns, resumingFetch} from '../../src/fetch/index.js'
-import {createClient} from '../../src/index.js'
+import {createClient, publishAll} from '../../src/index.js'
 
 const GLOBAL_DISPATCHER = Symbol.for('undici.globalDispatcher.2')
 const TOPICS = ['a', 'b', 'c', 'd']
@@ -48,8 +48,8 @@ const ownDispatcher = {
 const custom = fetches[variant]
 const client = createClient({url, answerMs: 5_000, keepAliveMs: 2_500, ...(custom && {fetch: custom})})
 
-// Concurrent requests leave several connections in the pool.
-await Promise.all(TOPICS.map((topic) => client.publish(topic, 'before')))
+// Concurrent requests leave several connections in the pool. Calls of `publish` would share one request.
+await Promise.all(TOPICS.map((topic) => publishAll(client, [{topic, value: 'before'}])))
 const stream = variant === 'stream' ? client.subscribe('news') : undefined
 await stream?.ready
 // The raw stream of the node serves as the application's route.

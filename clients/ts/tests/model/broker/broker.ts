@@ -1,6 +1,6 @@
 import type {Acknowledgement, Clock} from '../../../src/index.js'
 import {includes, isPattern, narrow, RETENTION} from '../topics.js'
-import {sendJson, sendProblem, STREAM_HEADERS, type HttpRequest, type HttpResponse} from './http.js'
+import {problemOf, sendJson, sendProblem, STREAM_HEADERS, type HttpRequest, type HttpResponse} from './http.js'
 import {Log, type Content} from './log.js'
 import {Presence} from './presence.js'
 import {Stream} from './stream.js'
@@ -47,6 +47,7 @@ export class Broker {
     if (pathname === '/sse') return this.#serveStream(request, claims, response)
     if (pathname === '/cursor') return sendJson(response, 200, {cursor: this.log.cursor()})
     if (pathname === '/cluster') return sendJson(response, 200, {nodes: []})
+    if (pathname === '/publishes') return this.#servePublishes(request, claims, response)
     if (request.method === 'POST' && pathname.startsWith('/topics/'))
       return this.#servePublish(request, claims, response)
     if (pathname.startsWith('/topics/')) return this.#serveRetention(request, claims, response)
@@ -116,13 +117,28 @@ export class Broker {
     new Stream(this, names, request, response).open(exp * 1_000 - this.clock.date())
   }
 
-  #servePublish({url, headers, body}: HttpRequest, {repl}: Claims, response: HttpResponse): void {
-    const topic = decodeURIComponent(url.pathname.slice('/topics/'.length))
+  #publishProblem({repl}: Claims, topic: string): ReturnType<typeof problemOf> | undefined {
     if (!includes(repl.publish ?? [], topic)) {
-      if (includes(repl.subscribe ?? [], topic)) return sendProblem(response, 403, 'forbidden')
-      return sendProblem(response, 404, 'topic-not-found')
+      return includes(repl.subscribe ?? [], topic) ? problemOf(403, 'forbidden') : problemOf(404, 'topic-not-found')
     }
-    if (this.clock.now() < this.unavailableUntil) return sendProblem(response, 503, 'no-leader')
+    return this.clock.now() < this.unavailableUntil ? problemOf(503, 'no-leader') : undefined
+  }
+
+  #servePublishes({body}: HttpRequest, claims: Claims, response: HttpResponse): void {
+    if (!claims.repl.publish?.length) return sendProblem(response, 403, 'forbidden')
+
+    const results = body.split('\n').map((line) => {
+      const {topic, messages} = JSON.parse(line) as {topic: string; messages: Content[]}
+      const problem = this.#publishProblem(claims, topic)
+      return problem ? {problem} : {messages: messages.map((message) => this.publish(topic, message))}
+    })
+    sendJson(response, 200, {results})
+  }
+
+  #servePublish({url, headers, body}: HttpRequest, claims: Claims, response: HttpResponse): void {
+    const topic = decodeURIComponent(url.pathname.slice('/topics/'.length))
+    const problem = this.#publishProblem(claims, topic)
+    if (problem) return sendJson(response, problem.status, problem)
 
     if (headers['content-type'] === 'application/x-ndjson') {
       const messages = body.split('\n').map((line) => this.publish(topic, JSON.parse(line) as Content))

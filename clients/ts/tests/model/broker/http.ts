@@ -23,5 +23,9 @@ export function sendJson(response: HttpResponse, status: number, body: object): 
 }
 
 export function sendProblem(response: HttpResponse, status: number, code: string, members: object = {}): void {
-  sendJson(response, status, {type: `urn:repl:problem:${code}`, status, code, ...members})
+  sendJson(response, status, {...problemOf(status, code), ...members})
+}
+
+export function problemOf(status: number, code: string) {
+  return {type: `urn:repl:problem:${code}`, status, code}
 }

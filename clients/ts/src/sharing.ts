@@ -1,0 +1,201 @@
+// Lets the batches of different topics that are ready in the same tick share a request.
+//
+// Only a batch's first attempt is shared. Whatever that doesn't store goes to its topic's own route, with the same
+// keys. Retries, tokens and errors are therefore the same as without sharing, and no topic waits for another.
+import {stopwatch} from './clock.js'
+import type {Context} from './context.js'
+import {ReplError, UnavailableError} from './error.js'
+import {foreign, send, statusError, type Origin, type Request} from './http.js'
+import {BATCH_CHARS_MAX, SHARING_PAUSE_MS_MAX, SHARING_PAUSE_MS_MIN} from './limits.js'
+import type {Acknowledgement} from './message.js'
+import {isAboutToken} from './policy.js'
+import {BATCH_LINES_MAX} from './publish.js'
+import {request, type Attempts} from './request.js'
+
+/** A topic's batch, which becomes one line of a shared request. */
+export interface Offer {
+  readonly topic: string
+  /** The messages as JSON, with their keys. */
+  readonly messages: readonly string[]
+  readonly writerSeq: number | undefined
+  /** Whether all messages are still to be sent, and may be sent as this user. */
+  isValidFor(user: string): boolean
+  /** Receives the acknowledgements, or how to continue on the topic's route. Only the first call counts. */
+  settle(outcome: Acknowledgement[] | Resend): void
+}
+
+/** What a request to a topic's route has to know about an earlier attempt. It is empty if there was none. */
+export interface Resend extends Pick<Request, 'origin' | 'sender' | 'failure'> {
+  /** Must be called if the topic's route stores the batch. */
+  readonly onStored?: (() => void) | undefined
+}
+
+/** A client's state of sharing. */
+export interface Sharing {
+  /** The group that the batches of this tick join. */
+  collecting?: Group | undefined
+  /** How often in a row the topics' routes have stored what a shared request could not. */
+  pauses: number
+  pausedUntil: number
+}
+
+/** The batches of one request. */
+interface Group {
+  readonly offers: Offer[]
+  /** Is set with the request, and aborts it when all batches have been withdrawn. */
+  abort?: AbortController
+  withdrawn: number
+  messages: number
+  chars: number
+}
+
+/** The result of a line of `POST /publishes`. */
+interface LineResult {
+  readonly messages?: Acknowledgement[]
+  readonly problem?: {readonly status?: number; readonly [name: string]: unknown}
+  readonly retryAfter?: number
+}
+
+/** Where, as whom and when a shared request was sent. The first two are unset until then. */
+interface Attempt {
+  url?: string
+  sender?: string
+  readonly ageMs: () => number
+}
+
+/** Queues a batch until the end of the tick. Returns a function that withdraws it. */
+export function share(context: Context, offer: Offer): () => void {
+  const {sharing} = context
+  const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
+  const hasRoom = (group: Group): boolean =>
+    group.messages + offer.messages.length <= BATCH_LINES_MAX && group.chars + chars <= BATCH_CHARS_MAX
+
+  const group = sharing.collecting && hasRoom(sharing.collecting) ? sharing.collecting : openGroup(context)
+  group.offers.push(offer)
+  group.messages += offer.messages.length
+  group.chars += chars
+
+  return () => {
+    offer.settle({})
+    if (++group.withdrawn === group.offers.length) group.abort?.abort()
+  }
+}
+
+function openGroup(context: Context): Group {
+  const {sharing, clock} = context
+  const group: Group = {offers: [], withdrawn: 0, messages: 0, chars: 0}
+
+  // This avoids `queueMicrotask`, which an application's tests may have replaced with a fake timer.
+  void Promise.resolve().then(() => {
+    sharing.collecting = undefined
+    const isShared = group.offers.length > 1 && clock.now() >= sharing.pausedUntil
+    if (isShared) void post(context, group)
+    else for (const offer of group.offers) offer.settle({})
+  })
+  sharing.collecting = group
+  return group
+}
+
+/** Makes one attempt, and settles each batch. */
+async function post(context: Context, group: Group): Promise<void> {
+  const {sharing, clock, states} = context
+  const attempt: Attempt = {ageMs: stopwatch(clock)}
+  const onStored = (): void => pause(context)
+  let {offers} = group
+
+  const content = (user: string): Partial<Request> => {
+    attempt.sender = user
+    offers = offers.filter((offer) => offer.isValidFor(user) || offer.settle({}))
+    if (offers.length === 0) throw new ReplError('closed', 'no messages')
+    return {body: offers.map(lineOf).join('\n')}
+  }
+
+  let results: readonly LineResult[]
+  try {
+    results = await sendOnce(context, group, attempt, content)
+    if (results.length !== offers.length) throw foreign(`${attempt.url}`, 200)
+  } catch (error) {
+    const resend = resendAfter(attempt, error)
+    const mayNeedRoute = attempt.url && error instanceof UnavailableError && !isBusyBroker(error)
+    for (const offer of offers) offer.settle({...resend, ...(mayNeedRoute && {onStored})})
+    return
+  }
+
+  states.publishes++
+  let hasWorked = true
+  offers.forEach((offer, n) => {
+    const {messages, problem = {}, retryAfter = 0} = results[n] as LineResult
+    if (messages) {
+      states.received(messages.at(-1) as Acknowledgement)
+      return offer.settle(messages)
+    }
+
+    // An application's permission check may need to see the topic in the URL.
+    const error = statusError(problem.status ?? 0, {isBroker: true, problem, isLarge: false}, retryAfter * 1_000)
+    const mayNeedRoute = isAboutToken(error)
+    if (mayNeedRoute) hasWorked = false
+    offer.settle({...resendAfter(attempt, error), ...(mayNeedRoute && {onStored})})
+  })
+  if (hasWorked) sharing.pauses = 0
+}
+
+/** Sends a shared request without retries, and records that in `attempt`. */
+async function sendOnce(
+  context: Context,
+  group: Group,
+  attempt: Attempt,
+  content: Attempts['content'],
+): Promise<readonly LineResult[]> {
+  // A rejection may concern only this route. It bypasses the retry policy, which would probe or fetch another token.
+  let rejection: UnavailableError | undefined
+  const sendOrRecord: typeof send = (context, url, ...rest) => {
+    attempt.url = url
+    return send(context, url, ...rest).catch((error: UnavailableError) => {
+      if (error.code !== 'not-a-broker') throw error
+      rejection = error
+      return {status: 0, body: undefined}
+    })
+  }
+
+  group.abort = new AbortController()
+  const init: Request = {
+    method: 'POST',
+    path: '/publishes',
+    headers: {'Content-Type': 'application/x-ndjson'},
+    topics: group.offers.map(({topic}) => topic),
+    expects: 'results',
+    signal: group.abort.signal,
+    send: sendOrRecord,
+  }
+  const giveUp = (_: number, error: UnavailableError): never => {
+    throw error
+  }
+
+  const {body} = await request(context, init, {content, waitMs: giveUp, hasTime: () => true})
+  if (rejection) throw rejection
+  return [...(body as {results: LineResult[]}).results]
+}
+
+function resendAfter({url, sender, ageMs}: Attempt, error: unknown): Resend {
+  const {code, status = 0} = error as UnavailableError
+  const mayBeStored = url && !(status >= 400 && status < 500)
+  const origin: Origin | undefined = mayBeStored ? [() => Math.ceil(ageMs()), sender] : undefined
+
+  // These failures have used up time, or ask for a wait, so they count as the first attempt on the topic's route.
+  const counts = error instanceof UnavailableError && (code === 'timeout' || code === 'no-way' || isBusyBroker(error))
+  return {origin, sender, failure: counts ? {url, error} : undefined}
+}
+
+function isBusyBroker({code, response}: UnavailableError): boolean {
+  return code === 'busy' && !!response?.isBroker
+}
+
+function pause({sharing, clock}: Context): void {
+  const now = clock.now()
+  if (now < sharing.pausedUntil) return
+  sharing.pausedUntil = now + Math.min(SHARING_PAUSE_MS_MIN * 2 ** sharing.pauses++, SHARING_PAUSE_MS_MAX)
+}
+
+function lineOf({topic, messages, writerSeq}: Offer): string {
+  return `${JSON.stringify({topic, writerSeq}).slice(0, -1)},"messages":[${messages.join()}]}`
+}
