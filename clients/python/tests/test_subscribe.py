@@ -3,9 +3,10 @@ from datetime import datetime
 
 import httpx
 import pytest
-from adapters import Blocking, take_until
+from adapters import PATIENT, Blocking, take_until
+from links import link
 from nodes import until
-from repl_broker import Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError
+from repl_broker import Client, Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError, _pools
 
 
 def values(events):
@@ -157,3 +158,18 @@ def test_a_huge_number_blocks_nothing(client, node, topic):
         timeout=None,
     )
     assert next(client.subscribe([topic], after="earliest")).value == 10**5000
+
+
+def test_publishes_reuse_a_connection_however_many_streams_are_open(node, topic, monkeypatch):
+    def count(chunks):
+        connections.append(chunks)
+        return chunks
+
+    monkeypatch.setattr(_pools, "LIMITS", httpx.Limits(max_connections=None, max_keepalive_connections=1))
+    connections = []
+    with link(node, count) as url, Client(url, **PATIENT) as client:
+        events = client.subscribe(topic, after="earliest")
+        take_until(events, Ready)
+        for number in range(3):
+            client.publish(topic, number)
+    assert len(connections) == 2

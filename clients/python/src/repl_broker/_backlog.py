@@ -16,7 +16,7 @@ from ._errors import ReplError
 from ._json import Codec
 from ._messages import NewMessage
 from ._parts import split, text_of
-from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, line_of, message_of
+from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, line_of
 from ._sdk import failure_reported_by
 
 # The highest `--message-bytes-max` that a node can have.
@@ -60,16 +60,20 @@ class Backlog:
 
     @property
     def is_full(self) -> bool:
-        return len(self) >= 2 * BATCH_LINES_MAX or self._bytes >= 2 * BATCH_BYTES_MAX
+        return len(self._entries) >= 2 * BATCH_LINES_MAX or self._bytes >= 2 * BATCH_BYTES_MAX
 
     def add(self, piece: object) -> None:
-        message = message_of(piece)
-        key = self._next_key if message.key is None else message.key
-        message = replace(message, value=self._codec.plain(message.value), key=key)
+        next_key = self._next_key
+        if isinstance(piece, NewMessage):
+            key = next_key if piece.key is None else piece.key
+            message = replace(piece, value=self._codec.plain(piece.value), key=key)
+        else:
+            key = next_key
+            message = NewMessage(self._codec.plain(piece), key=key)
         line = line_of(self._codec, message)
         entry = Entry(line, len(line.json), message)
 
-        if len(line.json.rstrip()) > LINE_BYTES_MAX:
+        if entry.size - len(b"\n") > LINE_BYTES_MAX:
             # If the piece is too large even to be split, fail before any of it is sent.
             text_of(message)
             # No node accepts this line, so send a placeholder that is just over the highest limit instead. The node's
@@ -80,10 +84,11 @@ class Backlog:
             if not self.is_closed:
                 # An application that passes its own idempotency keys may resume in the middle of an answer. A
                 # `writerSeq` that counts from 1 would then be wrong, so none is sent.
-                if key != self._next_key:
+                if key != next_key:
                     self.writer_seq = None
                 self.piece_count += 1
-                self._extend([entry])
+                self._entries.append(entry)
+                self._bytes += entry.size
 
     def close(self, error: Exception | None) -> None:
         """Adds the message that ends the topic, unless the backlog is already closed."""
@@ -114,8 +119,8 @@ class Backlog:
 
     def remove_first(self, count: int) -> None:
         with self._lock:
-            removed = [self._entries.popleft() for _ in range(count)]
-            self._bytes -= sum(entry.size for entry in removed)
+            for _ in range(count):
+                self._bytes -= self._entries.popleft().size
             if self.writer_seq:
                 self.writer_seq += count
 

@@ -5,6 +5,7 @@ from typing import Never, Self, Unpack
 
 import httpx
 
+from ._backlog import Backlog
 from ._io import AsyncIO, BlockingIO, as_blocking, run
 from ._json import Codec, Encoder
 from ._members import Member, get_members, is_online
@@ -13,12 +14,14 @@ from ._names import Names, listed
 from ._options import check_client_options
 from ._pipe import PIPE_PATIENCE, PipeResult, pipe
 from ._policies import Policy, PolicySettings, delete_policy, list_policies, set_policy
+from ._pools import needs_tls
 from ._publish import PATIENCE
 from ._queues import Queues
 from ._response import Response, respond
 from ._revocations import lift, revoke
 from ._run import Run, RunTasks
 from ._session import Session
+from ._sharing import Sharing
 from ._subscribe import Subscription
 from ._topic_name import Id
 
@@ -56,9 +59,11 @@ class Client:
         **unknown: Never,
     ) -> None:
         check_client_options(unknown)
-        self._io = BlockingIO(http)
-        self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
-        self._queues = Queues(self._session)
+        urls = listed(url)
+        self._io = BlockingIO(http, needs_tls=needs_tls(urls))
+        self._session = Session(self._io, urls, token, timeout, keep_alive, Codec(encoder))
+        self._sharing = Sharing(self._session)
+        self._queues = Queues(self._session, self._sharing)
 
     def publish(
         self,
@@ -171,7 +176,8 @@ class Client:
             TypeError: `pipe` doesn't support this kind of source. The error message says what to pass instead.
             Exception: Any exception that the source raises.
         """
-        return run(pipe(self._session, topic, source, patience, append=append, sse=sse))
+        backlog = Backlog(self._session.codec, append=append)
+        return run(pipe(self._session, self._sharing, topic, source, backlog, patience, sse=sse))
 
     def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
@@ -277,9 +283,11 @@ class AsyncClient:
         **unknown: Never,
     ) -> None:
         check_client_options(unknown)
-        self._io = AsyncIO(http)
-        self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
-        self._queues = Queues(self._session)
+        urls = listed(url)
+        self._io = AsyncIO(http, needs_tls=needs_tls(urls))
+        self._session = Session(self._io, urls, token, timeout, keep_alive, Codec(encoder))
+        self._sharing = Sharing(self._session)
+        self._queues = Queues(self._session, self._sharing)
         self._runs = RunTasks()
 
     async def publish(
@@ -322,7 +330,8 @@ class AsyncClient:
 
         If the call is cancelled, it ends the topic before the cancellation propagates.
         """
-        return await pipe(self._session, topic, source, patience, append=append, sse=sse)
+        backlog = Backlog(self._session.codec, append=append)
+        return await pipe(self._session, self._sharing, topic, source, backlog, patience, sse=sse)
 
     async def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
@@ -340,7 +349,7 @@ class AsyncClient:
             TypeError: The user or the id is not a non-empty string, an integer or a UUID.
             ValueError: The two are too long for a topic's name.
         """
-        return Run(self._session, self._queues, self._runs, prefix, user, id)
+        return Run(self._session, self._sharing, self._queues, self._runs, prefix, user, id)
 
     async def revoke(
         self,

@@ -2,14 +2,17 @@
 
 import socket
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeAlias, TypeVar
 from weakref import WeakValueDictionary
 
 import httpx
 
-from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_http2_pools
+from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_pools, uses_http2
 
 Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
+
+Use: TypeAlias = Literal["request", "stream"]
+"""What a connection is needed for: a request with a prompt response, or an event stream."""
 
 
 class Connections:
@@ -17,22 +20,32 @@ class Connections:
 
     Args:
         is_shared: Whether the application sends its own requests with the same httpx client.
+        is_default: Whether the httpx client is this package's own, rather than from the option `http`.
     """
 
-    def __init__(self, *, is_shared: bool) -> None:
+    def __init__(self, *, is_shared: bool, is_default: bool) -> None:
         self._is_shared = is_shared
+        self._is_default = is_default
         self._streams = WeakValueDictionary[int, Any]()
         self._private_pools: dict[Pool, Pool] = {}
-        """Maps each HTTP/2 pool of the application to the separate pool that this client uses instead."""
+        """Maps a pool of the httpx client to the separate pool that `isolate` uses instead."""
 
-    def isolate(self, http: Http) -> Http:
+    def isolate(self, http: Http, use: Use) -> Http:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
 
         httpcore can't interrupt a read of one HTTP/2 stream, so aborting a request means closing its connection. On a
         shared connection, the application's requests would fail too. HTTP/1.1 pools can be shared, since their
         connections carry one request at a time.
+
+        The default httpx client has separate pools for streams. httpcore counts busy connections against its limit for
+        idle ones, so with many streams in its pool, each request would need a new connection.
         """
-        return replace_http2_pools(http, self._private_pool) if self._is_shared else http
+        if self._is_shared:
+            return replace_pools(http, self._private_pool, uses_http2)
+        return replace_pools(http, self._private_pool) if self._is_default and use == "stream" else http
+
+    def private_pools(self) -> list[Any]:
+        return list(self._private_pools.values())
 
     def track(self, response: httpx.Response) -> None:
         if stream := response.extensions.get("network_stream"):
@@ -44,7 +57,7 @@ class Connections:
     def detach(self, http: Http, sender: int) -> list[Any]:
         """Takes this client's connections out of their pools, and returns the streams for the caller to close."""
         streams = self.streams()
-        pools = [pool for _, _, pool in find_pools(http)] + list(self._private_pools.values())
+        pools = [pool for _, _, pool in find_pools(http)] + self.private_pools()
 
         # If a custom transport hides its pool, there is no telling which connections the application is using.
         if not pools:

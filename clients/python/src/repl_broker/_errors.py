@@ -85,6 +85,11 @@ def is_temporary(status: int) -> bool:
     return status >= 500 or status in RETRYABLE_STATUSES
 
 
+def is_quota(code: str) -> bool:
+    """Whether a code of the broker means that something is full, and stays so until somebody frees it."""
+    return code.endswith("-full") and code != "tickets-full"
+
+
 def is_from_broker(problem: Mapping[str, Any]) -> bool:
     return str(problem.get("type")).startswith(PROBLEM_TYPE)
 

@@ -8,6 +8,7 @@ from typing import Any, TypeAlias, TypeVar
 import httpx
 
 from ._body import Body
+from ._connections import Use
 from ._errors import broker_refusal, failure_of, not_a_broker
 from ._io import IO
 from ._patience import Patience
@@ -67,7 +68,7 @@ class Exchange:
 
     async def fetch(self, request: Request, read: Reader[T]) -> T:
         """Sends a request, and converts its JSON response with `read`. For a 204, `read` gets `None`."""
-        response = await self._send(request)
+        response = await self._send(request, "request")
         text = await self._read_object(response, SUCCESS_BYTES_MAX)
         try:
             return read(None if response.status_code == 204 else {**json.loads(text)})
@@ -76,18 +77,18 @@ class Exchange:
 
     async def open_stream(self, request: Request) -> httpx.Response:
         """Returns a stream of events, which the caller reads and closes."""
-        response = await self._send(request)
+        response = await self._send(request, "stream")
         if not response.headers.get("Content-Type", "").startswith("text/event-stream"):
             await self.io.close(response)
             raise not_a_broker(response)
         return response
 
-    async def _send(self, request: Request) -> httpx.Response:
+    async def _send(self, request: Request, use: Use) -> httpx.Response:
         body = Body(request.content, self.patience) if request.content else None
         headers = {**request.headers, "Authorization": f"Bearer {self.token}"} if self.token else request.headers
-        options = {"params": request.query, "headers": headers, "timeout": self.timeout}
+        options = {"params": request.query or None, "headers": headers, "timeout": self.timeout}
         try:
-            response = await self.io.send(request.method, self.url + request.path, body, **options)
+            response = await self.io.send(request.method, self.url + request.path, body, use, **options)
         except httpx.InvalidURL:
             if len(self.url + request.target) <= URL_BYTES_MAX:
                 raise

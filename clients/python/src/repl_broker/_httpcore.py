@@ -35,16 +35,20 @@ def find_pools(owner: object) -> Iterator[tuple[object, str, Pool]]:
                 yield from find_pools(each)
 
 
-def replace_http2_pools(owner: T, replace: Callable[[Pool], Pool]) -> T:
-    """A shallow copy of a client or a transport, with other pools. Returns `owner` itself if it doesn't use HTTP/2."""
-    if not any(pool._http2 for _, _, pool in find_pools(owner)):
+def uses_http2(owner: object) -> bool:
+    return any(pool._http2 for _, _, pool in find_pools(owner))
+
+
+def replace_pools(owner: T, replace: Callable[[Pool], Pool], wanted: Callable[[object], bool] = bool) -> T:
+    """A shallow copy of a client or a transport, with other pools. Those that are not `wanted` stay as they are."""
+    if not wanted(owner):
         return owner
 
     def replaced(member: object) -> object:
         if isinstance(member, Pool):
             return replace(member)
         if isinstance(member, Transport):
-            return replace_http2_pools(member, replace)
+            return replace_pools(member, replace, wanted)
         if isinstance(member, dict) and any(isinstance(each, Transport) for each in member.values()):
             return {key: replaced(each) for key, each in member.items()}
         return member

@@ -21,7 +21,7 @@ import httpx
 from ._body import Body
 from ._cancel import Step, start_task, wait_despite_cancellation
 from ._closing import Closing
-from ._connections import shut_down
+from ._connections import Use, shut_down
 from ._httpcore import SENDER, reset_http2_stream
 from ._pools import LoopPools, ProcessPools
 
@@ -30,6 +30,7 @@ CLOSE_CHECK_INTERVAL = 0.05
 
 T = TypeVar("T")
 
+Work: TypeAlias = Callable[[], Coroutine[object, None, None]]
 Undo: TypeAlias = Callable[[T], Awaitable[None]]
 
 
@@ -60,7 +61,11 @@ class IO(Protocol):
     @property
     def is_async(self) -> bool: ...
 
-    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """The event loop that is running this code, if the client uses one."""
+
+    async def send(self, method: str, url: str, body: Body | None, use: Use, **options: object) -> httpx.Response:
         """Sends a request, and waits for the headers. It follows no redirect, which could turn a POST into a GET."""
 
     def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
@@ -78,7 +83,7 @@ class IO(Protocol):
 
     def signal(self) -> Signal: ...
 
-    def start(self, work: Coroutine[object, None, None]) -> Background: ...
+    def start(self, work: Work) -> Background: ...
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
         """Awaits `work`. Raises `TimeoutError` after `seconds`, or the error `closed` as soon as the client is closed.
@@ -87,19 +92,25 @@ class IO(Protocol):
         stopped waiting, `undo` is called to release its result.
         """
 
-    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+    async def finish(self, work: Work) -> None:
         """Completes `work`, and defers the caller's cancellation until then. `work` must be safe to restart."""
 
 
 class AsyncIO:
     is_async = True
 
-    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
-        self.pools = LoopPools(http)
+    def __init__(
+        self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, needs_tls: bool = True
+    ) -> None:
+        self.pools = LoopPools(http, needs_tls=needs_tls)
         self.closing = Closing()
 
-    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
-        http = await self.pools.get()
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        return _running_loop()
+
+    async def send(self, method: str, url: str, body: Body | None, use: Use, **options: object) -> httpx.Response:
+        http = await self.pools.get(use)
         step = Step()
         request = _request(http, method, url, body, extensions={"trace": step.trace, SENDER: id(self.pools)}, **options)
 
@@ -132,7 +143,7 @@ class AsyncIO:
     def signal(self) -> Signal:
         return AsyncSignal()
 
-    def start(self, work: Coroutine[object, None, None]) -> Background:
+    def start(self, work: Work) -> Background:
         return BackgroundTask(work)
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
@@ -148,7 +159,7 @@ class AsyncIO:
             async with timeout:
                 return await work
 
-    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+    async def finish(self, work: Work) -> None:
         cancellation = None
         while True:
             task = start_task(work)
@@ -166,27 +177,38 @@ class AsyncIO:
 class AsyncSignal:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._event = asyncio.Event()
+        self._is_set = False
+        self._waiter: asyncio.Future[None] | None = None
 
     @property
     def is_orphaned(self) -> bool:
         return self._loop.is_closed()
 
     def set(self) -> None:
-        _call_soon(self._loop, self._event.set)
+        if _running_loop() is self._loop:
+            self._wake()
+        else:
+            _call_soon(self._loop, self._wake)
 
     async def wait(self, seconds: float) -> None:
-        timer = self._loop.call_later(seconds, self._event.set)
-        try:
-            await self._event.wait()
-        finally:
-            timer.cancel()
-        self._event.clear()
+        if not self._is_set:
+            self._waiter = self._loop.create_future()
+            timer = self._loop.call_later(seconds, self._wake)
+            try:
+                await self._waiter
+            finally:
+                timer.cancel()
+        self._is_set = False
+
+    def _wake(self) -> None:
+        self._is_set = True
+        if self._waiter and not self._waiter.done():
+            self._waiter.set_result(None)
 
 
 class BackgroundTask:
-    def __init__(self, work: Coroutine[object, None, None]) -> None:
-        self._task = asyncio.create_task(work)
+    def __init__(self, work: Work) -> None:
+        self._task = start_task(work)
 
     async def join(self, seconds: float | None = None) -> None:
         await asyncio.wait([self._task], timeout=seconds)
@@ -199,16 +221,17 @@ class BackgroundTask:
 
 class BlockingIO:
     is_async = False
+    loop = None
 
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
-        self.pools = ProcessPools(http)
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, needs_tls: bool = True) -> None:
+        self.pools = ProcessPools(http, needs_tls=needs_tls)
         self.closing = Closing()
 
     @property
     def http(self) -> httpx.Client:
-        return self.pools.get()
+        return self.pools.get("request")
 
-    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
+    async def send(self, method: str, url: str, body: Body | None, use: Use, **options: object) -> httpx.Response:
         def trace(event: str, info: dict[str, Any]) -> None:
             """Lets `Client.close` shut down a new connection, which isn't tracked until its first response arrives."""
             if event.endswith("connect_tcp.complete") and (original := info["return_value"].get_extra_info("socket")):
@@ -221,7 +244,7 @@ class BlockingIO:
                 until_response.enter_context(self.closing.wakes(lambda: shut_down(connection)))
 
         self.closing.check()
-        http = self.http
+        http = self.pools.get(use)
         request = _request(http, method, url, body, extensions={"trace": trace, SENDER: id(self.pools)}, **options)
 
         with ExitStack() as until_response:
@@ -260,7 +283,7 @@ class BlockingIO:
     def signal(self) -> Signal:
         return BlockingSignal()
 
-    def start(self, work: Coroutine[object, None, None]) -> Background:
+    def start(self, work: Work) -> Background:
         return BackgroundThread(work)
 
     async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
@@ -287,14 +310,14 @@ class BlockingIO:
         result.add_done_callback(lambda _: is_over.set())
         try:
             with self.closing.wakes(is_over.set):
-                self.start(complete())
+                self.start(complete)
                 is_over.wait(seconds)
                 return result.result(0)
         except BaseException:
             result.add_done_callback(abandon)
             raise
 
-    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+    async def finish(self, work: Work) -> None:
         await work()
 
 
@@ -302,19 +325,21 @@ class BlockingSignal:
     is_orphaned = False
 
     def __init__(self) -> None:
-        self._event = threading.Event()
+        # The signal is set while the lock is free. An `Event` would take several times as long.
+        self._lock = threading.Lock()
+        self._lock.acquire()
 
     def set(self) -> None:
-        self._event.set()
+        with suppress(RuntimeError):
+            self._lock.release()
 
     async def wait(self, seconds: float) -> None:
-        self._event.wait(seconds)
-        self._event.clear()
+        self._lock.acquire(timeout=max(seconds, 0))
 
 
 class BackgroundThread:
-    def __init__(self, work: Coroutine[object, None, None]) -> None:
-        self._thread = threading.Thread(target=contextvars.copy_context().run, args=(run, work), daemon=True)
+    def __init__(self, work: Work) -> None:
+        self._thread = threading.Thread(target=contextvars.copy_context().run, args=(run, work()), daemon=True)
         self._thread.start()
 
     async def join(self, seconds: float | None = None) -> None:
@@ -362,6 +387,13 @@ def _request(
     # `content`. Only then is its stream replaced with `body`, which uploads the same bytes in chunks.
     request.stream = body or request.stream
     return request
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:

@@ -14,9 +14,11 @@ from ._errors import RefusedError, ReplError, is_from_broker
 from ._io import Background
 from ._messages import Acknowledgement
 from ._patience import DefaultPatience, Patience
-from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post_once
+from ._publish import BATCH_LINES_MAX, PATIENCE, Batch, path_of
 from ._request import request
-from ._session import Attempts, Session, log
+from ._sender import Sender
+from ._session import Session, log
+from ._sharing import Sharing
 from ._source import read_into
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
@@ -26,6 +28,7 @@ PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 INTERRUPTED_PATIENCE = 3.0
 
 # How many seconds the writer collects pieces for a batch. Otherwise nearly every LLM token would need its own request.
+# A writer that joins others who are lingering ends with them, so that they share a request.
 LINGER = 0.03
 
 # A message with more bytes than this may exceed the broker's default size limit, so it gets a request of its own.
@@ -56,15 +59,11 @@ class PipeResult:
 Outcome: TypeAlias = PipeResult | Exception
 
 
-async def pipe(session: Session, topic: str, source: object, patience: float, *, append: bool, sse: bool) -> PipeResult:
-    return await pipe_through(Backlog(session.codec, append=append), session, topic, source, patience, sse=sse)
-
-
-async def pipe_through(
-    backlog: Backlog, session: Session, topic: str, source: object, patience: float, *, sse: bool
+async def pipe(
+    session: Session, sharing: Sharing, topic: str, source: object, backlog: Backlog, patience: float, *, sse: bool
 ) -> PipeResult:
-    writer = Writer(session, topic, backlog)
-    background = session.io.start(writer.run(patience))
+    writer = Writer(session, sharing, topic, backlog)
+    background = session.io.start(lambda: writer.run(patience))
 
     try:
         source_error = await _read_source(session, source, backlog, sse=sse)
@@ -111,11 +110,14 @@ async def _read_source(session: Session, source: object, backlog: Backlog, *, ss
 class Writer:
     """Publishes a backlog, up to its final message."""
 
-    def __init__(self, session: Session, topic: str, backlog: Backlog) -> None:
+    def __init__(self, session: Session, sharing: Sharing, topic: str, backlog: Backlog) -> None:
         self._session = session
+        self._sharing = sharing
         self._topic = topic
         self._backlog = backlog
-        self._batcher = Batcher()
+        self._sender = Sender[Entry](session, sharing)
+        # The entries that the current batch is taken from. Its retries don't add newer ones.
+        self._waiting: list[Entry] = []
         self._last_seq = 0
         # The last rejection of a message that an earlier attempt may nevertheless have stored. The writer reuses that
         # message's idempotency key for the next one, so a key conflict then doesn't prove that there is another writer.
@@ -145,7 +147,7 @@ class Writer:
 
             # If the first writer runs in a thread, it can't be cancelled, and may continue alongside its successor.
             # That causes no duplicates, since both send the same messages with the same idempotency keys.
-            successor = Writer(self._session, self._topic, self._backlog.copy())
+            successor = Writer(self._session, self._sharing, self._topic, self._backlog.copy())
             patience = Patience(INTERRUPTED_PATIENCE)
             with suppress(ReplError):
                 await successor._write_all(lambda: patience)
@@ -170,10 +172,9 @@ class Writer:
         try:
             while not backlog.is_closed or backlog:
                 self._session.io.closing.check()
-                if not backlog.is_closed and len(backlog) < BATCH_LINES_MAX:
-                    await self._session.io.sleep(LINGER)
-                if backlog:
-                    await self._write_batch(patience())
+                # The last messages of a pipe linger only to share a request with other pipes.
+                is_due = len(backlog) >= BATCH_LINES_MAX or (backlog.is_closed and not self._sender.has_shared)
+                await self._write_batch(patience(), 0 if is_due else LINGER)
         except RefusedError as error:
             if error.code in ("key-reused", "writer-seq-reused"):
                 # The conflict may be with this writer's own earlier attempt, rather than with another writer.
@@ -193,42 +194,34 @@ class Writer:
         error = self._backlog.error
         return error if len(self._backlog) <= 1 else None
 
-    async def _write_batch(self, patience: Patience) -> None:
-        attempts = Attempts(self._session)
-        waiting = self._backlog.first()
-        path = path_of(self._topic)
-        writer_seq = self._backlog.writer_seq
+    async def _write_batch(self, patience: Patience, linger: float) -> None:
+        """Publishes the oldest entries, if there are any after `linger` seconds."""
+        self._sender.reset()
+        self._waiting = []
 
-        while True:
-            await attempts.wait(patience)
-            batch = self._batcher.take((each, [each.line], _must_be_sent_alone(each)) for each in waiting)
-            lines = [each.line for each in batch]
-            try:
-                acknowledgements = await post_once(
-                    self._session, attempts, path, lines, patience, is_batch=len(batch) > 1, writer_seq=writer_seq
-                )
-            except RefusedError as error:
-                self._make_smaller(batch, error)
-                return
+        acknowledgements = None
+        try:
+            while acknowledgements is None:
+                await self._sender.wait(patience)
+                acknowledgements = await self._sender.attempt(self._take, patience, linger)
+        except RefusedError as error:
+            self._split(self._waiting[0], error)
+            return
 
-            if acknowledgements:
-                break
-            self._batcher.failed(attempts.failure)
-
-        self._ambiguous_refusal = None
-        self._batcher.stored(is_quick=attempts.is_quick)
-        self._backlog.remove_first(len(batch))
+        if acknowledgements:
+            self._ambiguous_refusal = None
+            self._backlog.remove_first(len(acknowledgements))
         for acknowledgement in acknowledgements:
             self._record_acknowledgement(acknowledgement)
 
-    def _make_smaller(self, batch: list[Entry], refusal: RefusedError) -> None:
-        """Halves a rejected batch, or splits a piece that is too large. Raises the refusal if neither applies."""
-        # Halve the batch until the rejected piece is alone, so that all pieces before it still get stored.
-        if len(batch) > 1:
-            self._batcher.refused()
-            return
+    def _take(self) -> Batch[Entry]:
+        self._waiting = self._waiting or self._backlog.first()
+        entries = self._sender.batcher.take([(each, [each.line], _must_be_sent_alone(each)) for each in self._waiting])
+        return Batch(self._topic, [each.line for each in entries], entries, self._backlog.writer_seq)
 
-        line, _, piece = batch[0]
+    def _split(self, rejected: Entry, refusal: RefusedError) -> None:
+        """Splits a piece that is too large. Raises any other refusal."""
+        line, _, piece = rejected
         if line.sent and (refusal.code == "key-forgotten" or not is_from_broker(refusal.problem)):
             self._ambiguous_refusal = refusal
         if refusal.status != 413 or not piece:

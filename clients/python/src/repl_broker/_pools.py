@@ -1,19 +1,24 @@
 """Provides the httpx client for the current process and event loop, since connections can't be shared between them."""
 
 import asyncio
+import functools
 import os
-from collections.abc import AsyncGenerator, Callable
+import ssl
+from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import NamedTuple, TypeVar
 
 import httpx
 
-from ._connections import Connections, shut_down
+from ._connections import Connections, Use, shut_down
 from ._errors import closed
 from ._fork import RUNTIME_AT_IMPORT, Runtime, renew_pools
 from ._httpcore import retire_http2_connections
 
+# For each request, httpcore's pool takes a time that grows with the square of its idle connections.
+IDLE_CONNECTIONS_MAX = 32
+
 # Each subscription holds a connection. With a limit, enough of them would starve all publishes.
-LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
+LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=IDLE_CONNECTIONS_MAX)
 
 # Requests to localhost bypass the proxy in `http_proxy` and similar variables, which would see their tokens.
 DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
@@ -24,17 +29,18 @@ T = TypeVar("T")
 class ProcessPools:
     """The httpx client of a blocking client. It gets new connection pools after a fork or gevent's patch."""
 
-    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
-        self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, needs_tls: bool) -> None:
+        self._source = http or _default_source(httpx.Client, needs_tls=needs_tls)
+        self._is_default = not http
         self._is_shared = not callable(self._source)
         self._http = _checked(self._source() if callable(self._source) else self._source)
         # An httpx client that the application passes in may date from before a fork or gevent's monkey-patching. Assume
         # that it is as old as this package's import, so that `get` renews its pools if either has happened since.
         self._runtime = Runtime.now() if callable(self._source) else RUNTIME_AT_IMPORT
         self._is_used = False
-        self.connections = Connections(is_shared=self._is_shared)
+        self.connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
 
-    def get(self) -> httpx.Client:
+    def get(self, use: Use) -> httpx.Client:
         if self._http.is_closed:
             raise closed()
 
@@ -43,7 +49,7 @@ class ProcessPools:
             self._renew(runtime)
 
         self._is_used = True
-        return self.connections.isolate(self._http)
+        return self.connections.isolate(self._http, use)
 
     def close(self) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
@@ -67,7 +73,7 @@ class ProcessPools:
 
         self._http = http
         self._runtime = runtime
-        self.connections = Connections(is_shared=self._is_shared)
+        self.connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
 
 
 class LoopPool(NamedTuple):
@@ -83,8 +89,9 @@ class LoopPool(NamedTuple):
 class LoopPools:
     """The httpx client of each event loop. It needs no lock, since only a loop's own thread adds its entry."""
 
-    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
-        self._source = _checked(http) or _default_source()
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, needs_tls: bool) -> None:
+        self._source = _checked(http) or _default_source(httpx.AsyncClient, needs_tls=needs_tls)
+        self._is_default = not http
         self._is_shared = not callable(self._source)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
@@ -92,7 +99,7 @@ class LoopPools:
         # Keeps the parent's pools alive after a fork. Dropping them would close them, and disturb the parent's loops.
         self._inherited: list[LoopPool] = []
 
-    async def get(self) -> httpx.AsyncClient:
+    async def get(self, use: Use) -> httpx.AsyncClient:
         if self._is_closed:
             raise closed()
         self._reset_after_fork()
@@ -100,13 +107,13 @@ class LoopPools:
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
             http = self._for_new_loop()
-            connections = Connections(is_shared=self._is_shared)
+            connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
             pool = self._pools[loop] = LoopPool(http, connections, self._close_with_loop(loop, http, connections))
             await anext(pool.finalizer)
 
         if pool.http.is_closed:
             raise closed()
-        return pool.connections.isolate(pool.http)
+        return pool.connections.isolate(pool.http, use)
 
     def track(self, response: httpx.Response) -> None:
         """Notes that the connection of this response belongs to the running loop."""
@@ -116,7 +123,7 @@ class LoopPools:
     def retire_connections(self, url: str) -> None:
         """Retires the running loop's HTTP/2 connections to a node. Those of the application are in other pools."""
         if pool := self._pools.get(asyncio.get_running_loop()):
-            retire_http2_connections(pool.connections.isolate(pool.http), url)
+            retire_http2_connections(pool.connections.isolate(pool.http, "request"), url)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -153,10 +160,14 @@ class LoopPools:
             yield
         finally:
             # The application's own `http` stays open for the next loop.
-            resources = [http] if callable(self._source) else connections.detach(http, id(self))
+            resources = connections.detach(http, id(self)) if self._is_shared else [http, *connections.private_pools()]
             for resource in resources:
                 await resource.aclose()
             self._pools.pop(loop, None)
+
+
+def needs_tls(urls: Iterable[str]) -> bool:
+    return not all(url.startswith("http://") for url in urls)
 
 
 def _checked(http: T) -> T:
@@ -168,7 +179,14 @@ def _checked(http: T) -> T:
     return http
 
 
-def _default_source() -> Callable[[], httpx.AsyncClient]:
-    # All loops share one SSL context: loading certificates is slow, and a loop may exist for a single publish.
-    context = httpx.create_ssl_context()
-    return lambda: httpx.AsyncClient(limits=LIMITS, mounts=DIRECT, verify=context)
+def _default_source(kind: Callable[..., T], *, needs_tls: bool) -> Callable[[], T]:
+    # Loading certificates is slow. So a client loads them once, however many event loops it serves, and only if it
+    # needs them.
+    context = httpx.create_ssl_context() if needs_tls else _context_without_certificates()
+    return functools.partial(kind, limits=LIMITS, mounts=DIRECT, verify=context)
+
+
+@functools.cache
+def _context_without_certificates() -> ssl.SSLContext:
+    """httpx needs a context even for `http://`. This one trusts no server."""
+    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -2,9 +2,9 @@
 
 import math
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
 from ._errors import UnavailableError
@@ -27,6 +27,8 @@ SLOW_BATCH_BYTES_MAX = 64 * 1024
 
 MANY_TOPICS = "/messages"
 
+NDJSON = {"Content-Type": "application/x-ndjson"}
+
 T = TypeVar("T")
 
 
@@ -41,10 +43,45 @@ class Line:
     sent: Stopwatch | None = None
     """The time since the first attempt that may have stored the message. `None` if it is certainly not stored."""
 
-    def json_for(self, path: str) -> bytes:
-        if path != MANY_TOPICS:
-            return self.json
+    @property
+    def json_with_topic(self) -> bytes:
         return b'{"topic":' + compact(self.topic).encode() + b"," + self.json.removeprefix(b"{")
+
+
+@dataclass(eq=False, slots=True)
+class Batch(Generic[T]):
+    """Messages that are stored together or not at all."""
+
+    topic: str | None
+    """`None` if each line names its own topic."""
+    lines: Sequence[Line]
+    items: Sequence[T] = ()
+    """The calls or pieces that the lines come from. A rejected batch with several items can be split."""
+    writer_seq: int | None = None
+    """The first line's number among the messages of a `pipe` call. A topic accepts each number only once."""
+    _unsent: Sequence[Line] = ()
+
+    def begin_attempt(self, now: Stopwatch) -> dict[str, int]:
+        """Marks the lines as sent, and returns the parameters of the attempt."""
+        parameters = {}
+
+        # A retry sends the time since the first attempt as `ageMs`. The node rejects the retry if it may have forgotten
+        # the idempotency keys by now, since it could then store duplicates.
+        self._unsent = [line for line in self.lines if not line.sent]
+        if len(self._unsent) < len(self.lines):
+            age = max((sent.age for line in self.lines if (sent := line.sent)), default=0)
+            parameters["ageMs"] = math.ceil(age * 1000)
+        if self.writer_seq:
+            parameters["writerSeq"] = self.writer_seq
+
+        for line in self._unsent:
+            line.sent = now
+        return parameters
+
+    def note_no_effect(self) -> None:
+        """Records that the latest attempt has certainly stored nothing."""
+        for line in self._unsent:
+            line.sent = None
 
 
 def message_of(message: object) -> NewMessage:
@@ -53,15 +90,14 @@ def message_of(message: object) -> NewMessage:
 
 def line_of(codec: Codec, message: NewMessage, topic: str | None = None) -> Line:
     key = secrets.token_urlsafe(16) if message.key is None else message.key
-    members = {
-        "value": message.value,
-        "key": key,
-        "type": message.type,
-        "headers": dict(message.headers) if message.headers else None,
-        "end": message.end or None,
-    }
-    present = {name: member for name, member in members.items() if member is not None or name == "value"}
-    return Line(compact(codec.plain(present)).encode() + b"\n", key, message.end, topic)
+    text = f'{{"value":{compact(codec.plain(message.value))},"key":{compact(codec.plain(key))}'
+    if message.type is not None:
+        text += f',"type":{compact(codec.plain(message.type))}'
+    if message.headers:
+        text += f',"headers":{compact(codec.plain(dict(message.headers)))}'
+    if message.end:
+        text += f',"end":{compact(codec.plain(message.end))}'
+    return Line(f"{text}}}\n".encode(), key, message.end, topic)
 
 
 def path_of(topic: str) -> str:
@@ -82,7 +118,8 @@ class Batcher:
 
         for item, lines, is_alone in waiting:
             count += len(lines)
-            size += sum(len(line.json) for line in lines)
+            for line in lines:
+                size += len(line.json)
             if batch and (is_alone or count > BATCH_LINES_MAX or size > self._bytes_max):
                 break
 
@@ -107,57 +144,43 @@ class Batcher:
             self._bytes_max = min(2 * max(self._bytes_max, self._taken_bytes), BATCH_BYTES_MAX)
 
 
-async def post(session: Session, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
-    """Publishes the lines as one atomic batch, with retries."""
+async def post(session: Session, batch: Batch[T], patience: Patience) -> list[Acknowledgement]:
+    """Publishes a batch, with retries."""
     attempts = Attempts(session)
     while True:
         await attempts.wait(patience)
-        if acknowledgements := await post_once(session, attempts, path, lines, patience):
+        if acknowledgements := await post_once(session, attempts, batch, patience):
             return acknowledgements
 
 
 async def post_once(
-    session: Session,
-    attempts: Attempts,
-    path: str,
-    lines: Sequence[Line],
-    patience: Patience,
-    *,
-    is_batch: bool = False,
-    writer_seq: int | None = None,
+    session: Session, attempts: Attempts, batch: Batch[T], patience: Patience
 ) -> list[Acknowledgement] | None:
-    """Makes one attempt, and returns `None` if another one may help.
+    """Makes one attempt on the batch's own route, and returns `None` if another one may help."""
+    if batch.topic is None:
+        path = MANY_TOPICS
+        content = b"".join(line.json_with_topic for line in batch.lines)
+    else:
+        path = path_of(batch.topic)
+        content = b"".join(line.json for line in batch.lines)
 
-    Args:
-        is_batch: Whether the caller splits the lines after a `RefusedError`.
-        writer_seq: The first line's number among the messages of a `pipe` call. A topic accepts each number only once.
-    """
-    # A retry sends the time since the first attempt as `ageMs`. The node rejects the retry if it may have forgotten the
-    # idempotency keys by now, since it could then store duplicates.
-    ages = [sent.age for line in lines if (sent := line.sent)]
-    query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
-    if writer_seq:
-        query["writerSeq"] = [str(writer_seq)]
-
-    unsent = [line for line in lines if not line.sent]
-    now = Stopwatch()
-    for line in unsent:
-        line.sent = now
-
-    def read(body: dict[str, Any]) -> list[Acknowledgement]:
-        pairs = zip(lines, body["messages"], strict=True)
-        return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for _, each in pairs]
-
-    content = b"".join(line.json_for(path) for line in lines)
-    request = Request("POST", path, query, {"Content-Type": "application/x-ndjson"}, content, is_batch)
+    query = {name: str(number) for name, number in batch.begin_attempt(Stopwatch()).items()}
+    request = Request("POST", path, query, NDJSON, content, is_batch=len(batch.items) > 1)
     try:
         async with attempts:
-            acknowledgements = await attempts.request(request, patience, read)
-            if not is_at_or_before(acknowledgements[-1].id, session.acknowledged):
-                session.acknowledged = acknowledgements[-1].id
-            return acknowledgements
+            return await attempts.request(request, patience, lambda body: acknowledgements_of(session, batch, body))
         return None
     finally:
         if attempts.had_no_effect:
-            for line in unsent:
-                line.sent = None
+            batch.note_no_effect()
+
+
+def acknowledgements_of(session: Session, batch: Batch[T], body: Mapping[str, Any]) -> list[Acknowledgement]:
+    """Reads the response to a batch, and records its cursor in the session."""
+    acknowledgements = [Acknowledgement(each["id"], each["seq"], each["repeated"]) for each in body["messages"]]
+    if len(acknowledgements) != len(batch.lines):
+        raise ValueError("the broker acknowledges each message")
+
+    if not is_at_or_before(acknowledgements[-1].id, session.acknowledged):
+        session.acknowledged = acknowledgements[-1].id
+    return acknowledgements

@@ -3,37 +3,27 @@
 Calls that share a topic wait in one queue, so a call for many topics merges their queues. Nothing runs in the
 background, since any event loop may close at any time. Instead, the first call of a queue sends the request, and
 includes the messages of the calls behind it. When that call returns, fails or is cancelled, the next one takes over.
+Below the queues, `_sharing` combines the batches of different topics.
 """
 
 import bisect
 import itertools
 import os
 import threading
-from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Collection, Iterable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from ._errors import RefusedError, ReplError, UnavailableError, broker_refusal
+from ._errors import ReplError, broker_refusal
 from ._io import Signal
 from ._json import iterates_over_fields
 from ._messages import Acknowledgement, NewMessage
 from ._patience import Patience
-from ._publish import (
-    BATCH_BYTES_MAX,
-    BATCH_LINES_MAX,
-    MANY_TOPICS,
-    Batcher,
-    Line,
-    line_of,
-    message_of,
-    path_of,
-    post,
-    post_once,
-)
-from ._session import Attempts, Session
+from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch, Line, line_of, message_of, post
+from ._sender import Sender
+from ._session import Session
+from ._sharing import Sharing
 
 # How often a queued call checks whether the first call of its queue is stuck, in seconds.
 WATCH_INTERVAL = 1.0
@@ -45,11 +35,12 @@ Outcome: TypeAlias = list[Acknowledgement] | Exception
 _sending: ContextVar["Call | None"] = ContextVar("sending", default=None)
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class Call:
     """One call of `publish`, `publish_batch` or `publish_all`."""
 
-    path: str
+    topic: str | None
+    """`None` for `publish_all`."""
     lines: list[Line]
     topics: Mapping[str, bool]
     """Maps each topic of the call to whether the call ends that topic."""
@@ -64,48 +55,46 @@ class Call:
     outcome: Outcome | None = None
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class Queue:
-    attempts: Attempts
-    batcher: Batcher = field(default_factory=Batcher)
+    sender: Sender[Call]
     calls: list[Call] = field(default_factory=list)
-    topics: Counter[str] = field(default_factory=Counter)
+    topics: dict[str, int] = field(default_factory=dict)
     """For each topic, the number of queued calls that publish to it."""
     ending_calls: set[Call] = field(default_factory=set)
     """The calls that end a topic."""
 
 
 class Queues:
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, sharing: Sharing) -> None:
         self._session = session
+        self._sharing = sharing
         self._numbers = itertools.count()
         self._round = 0
         self._encoding_errors: dict[str, Exception] = {}
         self._reset()
 
     async def publish(self, topic: str, messages: Iterable[object], patience: float) -> list[Acknowledgement]:
-        async with self._encoding([topic]):
-            if isinstance(messages, str | bytes | bytearray | Mapping) or iterates_over_fields(messages):
-                raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
-            lines = [line_of(self._session.codec, message_of(message), topic) for message in messages]
-
-            # A node may close the connection when it gets an oversized body, which would look like an outage.
-            if (size := sum(len(line.json) for line in lines)) > BATCH_BYTES_MAX:
-                detail = f"A request takes at most {BATCH_BYTES_MAX} bytes, not {size}."
-                raise broker_refusal(413, "too-large", detail, maxBytes=BATCH_BYTES_MAX)
-
-        return await self._store(path_of(topic), lines, {topic: any(line.end for line in lines)}, Patience(patience))
+        try:
+            lines = [line_of(self._session.codec, message_of(message), topic) for message in _batch_of(messages)]
+            _check_bytes(lines)
+        except Exception as error:
+            await self._fail_ends([topic], error)
+            raise
+        return await self._store(topic, lines, {topic: any(line.end for line in lines)}, Patience(patience))
 
     async def publish_all(self, pairs: Iterable[tuple[str, object]], patience: float) -> list[Acknowledgement]:
         lines: list[Line] = []
         topics: dict[str, bool] = {}
-        async with self._encoding(topics):
+        try:
             for topic, message in map(_pair_of, pairs):
                 topics[topic] = topics.get(topic) or message.end
                 lines.append(line_of(self._session.codec, message, topic))
             _check_size(lines)
-
-        return await self._store(MANY_TOPICS, lines, topics, Patience(patience))
+        except Exception as error:
+            await self._fail_ends(topics, error)
+            raise
+        return await self._store(None, lines, topics, Patience(patience))
 
     def _reset(self) -> None:
         self._process = os.getpid()
@@ -114,26 +103,21 @@ class Queues:
         self._lock = threading.RLock()
         self._queues: dict[str, Queue] = {}
 
-    @asynccontextmanager
-    async def _encoding(self, topics: Iterable[str]) -> AsyncIterator[None]:
-        """Wraps the encoding of messages. If it fails, tasks that are about to end one of the topics fail too.
+    async def _fail_ends(self, topics: Collection[str], error: Exception) -> None:
+        """Fails the tasks that are about to end one of the topics, after a message for them couldn't be encoded.
 
         That keeps `gather(publish(invalid), publish(end=True))` from ending a topic with a message missing.
         """
+        self._encoding_errors.update(dict.fromkeys(topics, error))
         try:
-            yield
-        except Exception as error:
-            self._encoding_errors.update(dict.fromkeys(topics, error))
-            try:
-                # Yield to the event loop once, so that concurrent publishes find the error in `_encoding_errors`.
-                await self._session.io.sleep(0)
-            finally:
-                for topic in topics:
-                    self._encoding_errors.pop(topic, None)
-            raise
+            # Yield to the event loop once, so that concurrent publishes find the error in `_encoding_errors`.
+            await self._session.io.sleep(0)
+        finally:
+            for topic in topics:
+                self._encoding_errors.pop(topic, None)
 
     async def _store(
-        self, path: str, lines: list[Line], topics: Mapping[str, bool], patience: Patience
+        self, topic: str | None, lines: list[Line], topics: Mapping[str, bool], patience: Patience
     ) -> list[Acknowledgement]:
         if not lines:
             return []
@@ -141,13 +125,13 @@ class Queues:
         # A new task inherits `_sending`, and may outlive the call, so check that the call is still in progress.
         outer = _sending.get()
         if outer and outer.outcome is None:
-            return await post(self._session, path, lines, patience)
+            return await post(self._session, Batch(topic, lines), patience)
 
-        for topic, is_end in topics.items():
-            if is_end and (failure := self._encoding_errors.get(topic)):
+        for name, is_end in topics.items():
+            if is_end and (failure := self._encoding_errors.get(name)):
                 raise failure
 
-        call = Call(path, lines, topics, patience, self._session.io.signal())
+        call = Call(topic, lines, topics, patience, self._session.io.signal())
         try:
             self._enqueue(call)
             while call.outcome is None:
@@ -169,22 +153,27 @@ class Queues:
             self._reset()
 
         with self._lock:
-            queues = {self._queues[topic] for topic in call.topics.keys() & self._queues.keys()}
+            queues = {self._queues[topic] for topic in call.topics if topic in self._queues}
             # Calls are sorted by *round*, a counter that grows whenever a call finishes. A call that can be sent at
             # once gets the current round, and one that must wait gets the next. When queues are merged, calls in flight
             # therefore sort first, and the waiting calls behind them can share one batch.
             first_round = self._round + 1 if queues else self._round
             call.turn = first_round, next(self._numbers)
 
-            queue, *others = sorted(queues, key=lambda each: each.calls[0].turn) or [Queue(Attempts(self._session))]
+            if not queues:
+                self._add(call, Queue(Sender(self._session, self._sharing)))
+                return
+
+            queue, *others = sorted(queues, key=lambda each: each.calls[0].turn)
             for other in others:
                 while other.calls:
                     self._add(other.calls.pop(), queue)
             self._add(call, queue)
 
     def _add(self, call: Call, queue: Queue) -> None:
-        queue.topics.update(call.topics.keys())
-        self._queues.update(dict.fromkeys(call.topics, queue))
+        for topic in call.topics:
+            queue.topics[topic] = queue.topics.get(topic, 0) + 1
+            self._queues[topic] = queue
         call.queue = queue
         bisect.insort(queue.calls, call, key=lambda each: each.turn)
         if any(call.topics.values()):
@@ -198,11 +187,11 @@ class Queues:
             first = queue.calls[0]
             call.is_sending = first is call
             if first is not call and _is_stuck(first):
-                self._settle(first, queue.attempts.failure)
+                self._settle(first, queue.sender.attempts.failure)
                 return
 
         if first is not call:
-            queue.attempts.check(call.patience)
+            queue.sender.attempts.check(call.patience)
             await call.signal.wait(min(call.patience.left, WATCH_INTERVAL))
             return
 
@@ -214,49 +203,40 @@ class Queues:
             call.is_sending = False
 
     async def _send(self, first: Call, queue: Queue) -> None:
-        await queue.attempts.wait(first.patience)
+        sender = queue.sender
+        await sender.wait(first.patience)
+        if not (batch := self._take(first, queue)):
+            return
+        stored = await sender.attempt(lambda: batch, first.patience, linger=None if batch.topic is None else 0)
+
+        if stored:
+            start = 0
+            with self._lock:
+                for call in batch.items:
+                    self._settle(call, stored[start : start + len(call.lines)])
+                    start += len(call.lines)
+        elif sender.has_failed_for_topic:
+            if len(batch.items) > 1:
+                sender.reset()
+                sender.batcher.refused()
+            else:
+                # A call whose retry timeout ends before its retry fails now.
+                sender.attempts.check(first.patience)
+                self._yield_turn(first, queue)
+
+    def _take(self, first: Call, queue: Queue) -> Batch[Call] | None:
+        """The next batch of a queue, or `None` if the queue was merged into another, or `first` has its outcome."""
         with self._lock:
             if first.queue is not queue:
-                return
+                return None
             # After queues were merged, a later call may still have its own request in flight. End the batch before it.
             waiting = [first, *itertools.takewhile(lambda call: not call.is_sending, queue.calls[1:BATCH_LINES_MAX])]
 
-        batch = queue.batcher.take((call, call.lines, False) for call in waiting)
-        path = first.path if all(call.path == first.path for call in batch) else MANY_TOPICS
-        lines = [line for call in batch for line in call.lines]
-        attempts = queue.attempts
-
-        try:
-            stored = await post_once(self._session, attempts, path, lines, first.patience, is_batch=len(batch) > 1)
-        except RefusedError:
-            attempts.made_progress()
-            # One call may have caused the rejection of the whole batch, for example through a forbidden topic. So the
-            # batch is halved, and a call fails only if it is rejected when sent alone.
-            if len(batch) == 1:
-                raise
-            queue.batcher.refused()
-            return
-
-        if stored:
-            attempts.made_progress()
-            queue.batcher.stored(is_quick=attempts.is_quick)
-            acknowledgements = iter(stored)
-            with self._lock:
-                for call in batch:
-                    self._settle(call, [next(acknowledgements) for _ in call.lines])
-            return
-
-        queue.batcher.failed(attempts.failure)
-        if not _is_about_one_topic(attempts.failure):
-            return
-
-        if len(batch) > 1:
-            queue.attempts = Attempts(self._session)
-            queue.batcher.refused()
-        else:
-            # A call whose retry timeout ends before its retry fails now.
-            attempts.check(first.patience)
-            self._yield_turn(first, queue)
+        calls = queue.sender.batcher.take([(call, call.lines, False) for call in waiting])
+        if len(calls) == 1:
+            return Batch(first.topic, first.lines, calls)
+        topic = first.topic if all(call.topic == first.topic for call in calls) else None
+        return Batch(topic, [line for call in calls for line in call.lines], calls)
 
     def _yield_turn(self, first: Call, queue: Queue) -> None:
         """Moves a call that must back off to the end of its queue, with the calls that must follow it.
@@ -277,7 +257,7 @@ class Queues:
                 if call in blocked:
                     call.turn = self._round + 1, next(self._numbers)
             queue.calls.sort(key=lambda each: each.turn)
-            queue.attempts = Attempts(self._session)
+            queue.sender.reset()
             queue.calls[0].signal.set()
 
     def _settle(self, call: Call, outcome: Outcome) -> None:
@@ -311,8 +291,8 @@ class Queues:
 
     def _remove(self, call: Call, queue: Queue) -> None:
         # The next call doesn't inherit a backoff that concerned only this call's topic.
-        if call is queue.calls[0] and _is_about_one_topic(queue.attempts.failure):
-            queue.attempts = Attempts(self._session)
+        if call is queue.calls[0] and queue.sender.has_failed_for_topic:
+            queue.sender.reset()
 
         queue.calls.remove(call)
         queue.ending_calls.discard(call)
@@ -343,9 +323,12 @@ def _with_successors(first: Call, calls: list[Call]) -> set[Call]:
     return found
 
 
-def _is_about_one_topic(failure: UnavailableError) -> bool:
-    """Whether a failure names a topic, as `creation-rate` does. Calls for other topics then needn't back off."""
-    return "topic" in failure.problem
+def _batch_of(messages: Iterable[object]) -> Iterable[object]:
+    if isinstance(messages, list):
+        return messages
+    if isinstance(messages, str | bytes | bytearray | Mapping) or iterates_over_fields(messages):
+        raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
+    return messages
 
 
 def _pair_of(pair: object) -> tuple[str, NewMessage]:
@@ -357,8 +340,15 @@ def _pair_of(pair: object) -> tuple[str, NewMessage]:
             raise TypeError("publish_all takes pairs of a topic and a message, such as the items() of a dict")
 
 
+def _check_bytes(lines: list[Line]) -> None:
+    # A node may close the connection when it gets an oversized body, which would look like an outage.
+    if (size := sum([len(line.json) for line in lines])) > BATCH_BYTES_MAX:
+        detail = f"A request takes at most {BATCH_BYTES_MAX} bytes, not {size}."
+        raise broker_refusal(413, "too-large", detail, maxBytes=BATCH_BYTES_MAX)
+
+
 def _check_size(lines: list[Line]) -> None:
-    size = sum(len(line.json_for(MANY_TOPICS)) for line in lines)
+    size = sum(len(line.json_with_topic) for line in lines)
     for count, limit, unit in (len(lines), BATCH_LINES_MAX, "messages"), (size, BATCH_BYTES_MAX, "bytes"):
         if count > limit:
             raise ValueError(f"publish_all takes at most {limit} {unit}, not {count}")

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from ._errors import UnavailableError, is_from_broker, is_temporary
+from ._errors import UnavailableError, is_from_broker, is_quota, is_temporary
 
 # Every proxy accepts a request of this size. A 413 or 414 for a smaller one is treated like any other rejection.
 REQUEST_BYTES_SAFE = 1_024
@@ -60,7 +60,7 @@ def decide(
     split_or_fail = Decision("split" if is_batch else "fail")
     renew_or_fail = Decision("renew", new_token=True) if new_token else Decision("fail")
 
-    if is_broker_error and failure.code.endswith("-full") and failure.code != "tickets-full":
+    if is_broker_error and is_quota(failure.code):
         return Decision("fail")
     if status is None or status < 400 or is_temporary(status):
         # Keep using the node after a rate limit (429), a failure of the `token` function (`no-way`), or the end of a

@@ -12,13 +12,14 @@ from ._format import Format
 from ._messages import NewMessage
 from ._parts import PART_HEADER
 from ._patience import Patience
-from ._pipe import PIPE_PATIENCE, pipe_through
+from ._pipe import PIPE_PATIENCE, pipe
 from ._publish import PATIENCE, path_of
 from ._queues import Queues
 from ._relay import Relay
 from ._request import request
 from ._response import Response, respond
 from ._session import Session, log
+from ._sharing import Sharing
 from ._topic_name import Id, topic_name
 
 # A message that keeps a topic from ending while its writer is busy. It is the first part of a value that is never
@@ -55,8 +56,11 @@ class RunTasks:
 class Run:
     """The result of `AsyncClient.run_of`. Any instance of the application can start, read or stop the run."""
 
-    def __init__(self, session: Session, queues: Queues, tasks: RunTasks, prefix: str, user: Id, id: Id) -> None:
+    def __init__(
+        self, session: Session, sharing: Sharing, queues: Queues, tasks: RunTasks, prefix: str, user: Id, id: Id
+    ) -> None:
         self._session = session
+        self._sharing = sharing
         self._queues = queues
         self._tasks = tasks
         # The outer call escapes the colons of the inner name, which becomes a single level.
@@ -104,7 +108,7 @@ class Run:
 
     async def _write(self, backlog: Backlog, source: Callable[[], object], *, sse: bool) -> None:
         try:
-            await pipe_through(backlog, self._session, self.topic, _open(source), PIPE_PATIENCE, sse=sse)
+            await pipe(self._session, self._sharing, self.topic, _open(source), backlog, PIPE_PATIENCE, sse=sse)
         except Exception:  # noqa: BLE001 (no caller is left to raise it to)
             log.exception("the run %r has failed", self.topic)
 

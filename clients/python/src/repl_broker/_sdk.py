@@ -70,14 +70,17 @@ class Events:
 
     def take(self, value: object) -> Iterator[object]:
         """Yields the pieces to publish for one value of the source. A value that isn't an SDK's event is unchanged."""
-        classes = _classes_from(value, WITH_RESPONSES)
-        if is_model(value) and any(EVENT_CLASS.search(each.__name__) for each in classes):
-            yield from self._take_event(value, classes[0].__module__)
-        elif is_model(value) and _classes_from(value, GOOGLE):
-            yield from self._take_chunk(value)
-        else:
-            yield value
-            self._follow_run(value)
+        if is_model(value):
+            classes = _classes_from(value, WITH_RESPONSES)
+            if any(EVENT_CLASS.search(each.__name__) for each in classes):
+                yield from self._take_event(value, classes[0].__module__)
+                return
+            if _classes_from(value, GOOGLE):
+                yield from self._take_chunk(value)
+                return
+
+        yield value
+        self._follow_run(value)
 
     def check_whole(self) -> None:
         self._answer.check_whole()

@@ -154,9 +154,9 @@ class Attempts:
         return self._failure or self.error("timeout", "no answer in time")
 
     @property
-    def is_quick(self) -> bool:
-        """Whether this attempt has taken less than half of the client's `timeout`."""
-        return time.monotonic() - self._started_at < self._session.timeout / 2
+    def url(self) -> str:
+        """The node of the current or next attempt."""
+        return self._url
 
     def error(self, code: str, detail: str, retry_after: float = 0) -> UnavailableError:
         """Creates an error whose message names the node of this attempt."""
@@ -210,6 +210,12 @@ class Attempts:
 
         self._session.has_met_broker = True
         return True
+
+    def adopt(self, failure: UnavailableError, url: str, started_at: float) -> None:
+        """Backs off after a temporary failure in a request that was shared with other operations."""
+        self._url = url
+        self._started_at = started_at
+        self._back_off(failure, Decision("retry", failover=failure.status != 429, wait=failure.retry_after))
 
     def made_progress(self) -> None:
         """Resets the backoff, so that the next failure counts as the first."""

@@ -205,6 +205,8 @@ class Reader:
 
 def _is_stream(value: object) -> bool:
     """Whether a source's value is a nested stream. Anthropic's tool runner, for example, yields one for each turn."""
+    if type(value) in (str, dict):
+        return False
     if _sdk.is_from_sdk(value):
         return isinstance(value, Iterator | AsyncIterable | AbstractContextManager | AbstractAsyncContextManager)
     return isinstance(value, Generator | AsyncIterable) or hasattr(value, "aiter_bytes")

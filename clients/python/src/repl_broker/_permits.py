@@ -1,0 +1,42 @@
+"""Keeps a burst of publishes from opening a connection for each topic when it can't share a request."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Self
+
+from ._io import IO
+from ._patience import Patience
+from ._pools import IDLE_CONNECTIONS_MAX
+
+# With more requests at a time, the pool would close each connection after one request.
+REQUESTS_MAX = IDLE_CONNECTIONS_MAX
+
+
+class Permits:
+    """Limits the concurrent requests of one burst. No other call waits for these permits."""
+
+    def __init__(self, io: IO) -> None:
+        self._io = io
+        self._loop = io.loop
+        self._semaphore = asyncio.Semaphore(REQUESTS_MAX)
+
+    @classmethod
+    def of_group(cls, io: IO, size: int) -> Self | None:
+        """Returns `None` if a group needs no limit: it is small, or the application's threads limit it."""
+        return cls(io) if io.is_async and size > REQUESTS_MAX else None
+
+    @asynccontextmanager
+    async def hold(self, patience: Patience) -> AsyncIterator[None]:
+        """Holds a permit during the `with` block. The block runs without one if the retry timeout expires first."""
+        is_held = False
+        # A call from another event loop may have taken over a queue, and is no part of the burst.
+        if self._io.loop is self._loop:
+            with suppress(TimeoutError):
+                is_held = await self._io.within(patience.left, self._semaphore.acquire())
+
+        try:
+            yield
+        finally:
+            if is_held:
+                self._semaphore.release()

@@ -1,0 +1,217 @@
+"""Lets batches of different topics share a request if they are ready together.
+
+Such batches form a *group*: those of one turn of an event loop, or those of the pipes that linger at the same time. A
+group never spans event loops, so a loop that is closed or blocked holds up no other. Its first member waits for the
+rest, and then starts the requests in the background, where no member's cancellation or timeout affects them.
+"""
+
+import math
+import os
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from ._io import Background, Signal
+from ._patience import Patience
+from ._permits import Permits
+from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch
+from ._session import Session
+from ._shared_request import Miss, Result, SharedRequest, size_of
+
+# How many seconds sharing pauses after it has failed. The pause doubles until a shared request works again.
+PAUSE_MIN = 5.0
+PAUSE_MAX = 300.0
+
+# How many seconds a call without a retry timeout waits for a shared request. Timers can't be infinite.
+WAIT_MAX = 86_400.0
+
+NOT_SENT = Miss()
+
+T = TypeVar("T")
+
+
+@dataclass(eq=False, slots=True)
+class Share(Generic[T]):
+    """A member of a group."""
+
+    take: Callable[[], Batch[T]]
+    patience: Patience
+    seconds: float
+    """How long the member waits for a response."""
+    signal: Signal
+    batch: Batch[T] | None = None
+    """What `take` has returned, if the batch is in a shared request."""
+    flight: "Flight | None" = None
+    permits: Permits | None = None
+    """Limits how many members of the group use their topics' own routes at a time."""
+    result: Result | None = None
+
+    def settle(self, result: Result) -> None:
+        if self.result is None:
+            self.result = result
+            self.signal.set()
+
+
+@dataclass(eq=False, slots=True)
+class Flight:
+    """A shared request in progress."""
+
+    request: SharedRequest
+    waiting: set[Share[Any]]
+    background: Background | None = None
+
+
+class Sharing:
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._pause_seconds = PAUSE_MIN
+        self._paused_at = self._paused_until = -math.inf
+        self._reset()
+
+    async def send(self, take: Callable[[], Batch[T]], patience: Patience, linger: float) -> Share[T]:
+        """Joins a group, and returns once the member has its result. A lone batch is not sent.
+
+        Args:
+            take: Returns the batch when the group is complete. Another member's thread or task may call it.
+            linger: How many seconds the group stays open. With 0, it stays open for this turn of the event loop.
+        """
+        io = self._session.io
+        seconds = patience.per_node if len(self._session.nodes) > 1 else patience.left
+        share = Share(take, patience, min(seconds, WAIT_MAX), io.signal())
+
+        try:
+            key = io.loop, linger
+            if self._join(key, share):
+                await self._lead(key, share, linger)
+            await self._wait(share, linger)
+        except BaseException as error:
+            share.result = NOT_SENT
+            # `GeneratorExit` means that the garbage collector is closing this coroutine, which then must not await.
+            if not isinstance(error, GeneratorExit):
+                await self._leave(share)
+            raise
+        return share
+
+    def pause(self, request: SharedRequest) -> None:
+        """Stops sharing for a while, since `request` has failed. Requests that fail together count once."""
+        if request.started_at > self._paused_at:
+            self._paused_at = time.monotonic()
+            self._paused_until = self._paused_at + self._pause_seconds
+            self._pause_seconds = min(2 * self._pause_seconds, PAUSE_MAX)
+
+    def _reset(self) -> None:
+        self._process = os.getpid()
+        # The lock is reentrant, since the garbage collector may close a group in a thread that holds the lock.
+        self._lock = threading.RLock()
+        self._groups: dict[object, list[Share[Any]]] = {}
+
+    def _join(self, key: object, share: Share[T]) -> bool:
+        """Returns whether the member is the first of its group."""
+        # After a fork, the open groups belong to the parent process.
+        if self._process != os.getpid():
+            self._reset()
+
+        with self._lock:
+            group = self._groups.setdefault(key, [])
+            group.append(share)
+            return len(group) == 1
+
+    async def _lead(self, key: object, share: Share[T], linger: float) -> None:
+        io = self._session.io
+        loop = io.loop
+        try:
+            await io.sleep(linger)
+        except BaseException:
+            share.result = NOT_SENT
+            raise
+        finally:
+            with self._lock:
+                group = self._groups.pop(key, [])
+            # The garbage collector gets here if the group's event loop was closed.
+            if io.loop is loop:
+                self._dispatch([each for each in group if each.result is None])
+
+    async def _wait(self, share: Share[T], linger: float) -> None:
+        while share.result is None:
+            await share.signal.wait(max(share.seconds, linger))
+            if share.result is None and (flight := share.flight):
+                share.result = flight.request.timeout()
+                if flight.waiting == {share}:
+                    self.pause(flight.request)
+                await self._leave(share)
+
+    async def _leave(self, share: Share[T]) -> None:
+        """Cancels the member's request if nobody else waits for it."""
+        if flight := share.flight:
+            flight.waiting.discard(share)
+            if not flight.waiting and flight.background:
+                await flight.background.cancel()
+
+    def _dispatch(self, group: list[Share[Any]]) -> None:
+        permits = Permits.of_group(self._session.io, len(group))
+        for share in group:
+            share.permits = permits
+
+        try:
+            if len(group) > 1 and time.monotonic() >= self._paused_until:
+                for batches in _pack(group):
+                    if len(batches) > 1:
+                        self._start(batches)
+        finally:
+            for share in group:
+                if not (share.flight and share.flight.background):
+                    share.settle(NOT_SENT)
+
+    def _start(self, batches: dict[Share[Any], Batch[Any]]) -> None:
+        flight = Flight(SharedRequest(self._session, list(batches.values())), set(batches))
+        for share, batch in batches.items():
+            share.batch = batch
+            share.flight = flight
+        flight.background = self._session.io.start(lambda: self._complete(flight.request, batches))
+
+    async def _complete(self, request: SharedRequest, batches: dict[Share[Any], Batch[Any]]) -> None:
+        results = await request.send(max(batches, key=lambda share: share.seconds).patience)
+
+        # The calls may have no time left to show that their topics' own routes work.
+        if request.has_timed_out:
+            self.pause(request)
+        elif _has_worked(results):
+            self._pause_seconds = PAUSE_MIN
+
+        for share, result in zip(batches, results, strict=True):
+            share.settle(result)
+
+
+def _has_worked(results: list[Result]) -> bool:
+    misses = [result for result in results if isinstance(result, Miss)]
+    return len(misses) < len(results) and not any(miss.blames_sharing for miss in misses)
+
+
+def _pack(group: list[Share[Any]]) -> Iterator[dict[Share[Any], Batch[Any]]]:
+    """Takes the members' batches, and yields those of each request. It leaves out the batches that can't be shared."""
+    batches: dict[Share[Any], Batch[Any]] = {}
+    topics: set[str | None] = set()
+    count = size = 0
+
+    for share in group:
+        batch = share.take()
+        if not batch.lines:
+            # The member waits for the next group, rather than send alone what arrives in a moment.
+            share.settle([])
+            continue
+        if batch.topic in topics or share.seconds <= 0:
+            continue
+
+        batch_size = size_of(batch)
+        if count + len(batch.lines) > BATCH_LINES_MAX or size + batch_size > BATCH_BYTES_MAX:
+            yield batches
+            batches = {}
+            count = size = 0
+
+        batches[share] = batch
+        topics.add(batch.topic)
+        count += len(batch.lines)
+        size += batch_size
+    yield batches
