@@ -43,7 +43,7 @@ const TOUR = {
   ...MESSAGES.codeBlocks('With curl', 'sh', 'subscribe', 'create'),
   ...MESSAGES.codeBlocks('Repeat a publish safely', 'sh', 'repeat'),
   ...MESSAGES.codeBlocks('Batches and history', 'sh', 'batch'),
-  ...MESSAGES.codeBlocks('Many topics at once', 'sh', 'many'),
+  ...MESSAGES.codeBlocks('Many topics at once', 'sh', 'many', 'separate'),
   ...MESSAGES.codeBlocks('From a shell', 'sh', 'program', 'copy'),
   ...MESSAGES.codeBlocks('Compression', 'sh', 'compressedStream', 'compressedPage'),
   ...MESSAGES.codeBlocks('Messages', 'json', 'message'),
@@ -381,6 +381,7 @@ test('the commands to publish and subscribe do what their page says', async (t) 
   assert.equal((await other.get('/topics/hello')).messages, 4 + 1 + 100)
   assert.match(await terminal.run(adapt(TOUR.retention)), /"maxMessages":100,"maxBytes":1000000,"maxAgeSeconds":3600/)
   assert.match(await terminal.run(adapt(TOUR.many)), /"messages":\[\{"topic":"hello",.*\{"topic":"audit",/)
+  assert.match(await terminal.run(adapt(TOUR.separate)), /"results":\[\{"messages":\[.*\]\},\{"messages":\[/)
 })
 
 test('the browser snippet does what its page says', {skip}, async (t) => {

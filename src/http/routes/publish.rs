@@ -146,7 +146,7 @@ pub(crate) async fn publish(
 pub(crate) struct Publish {
     pub(super) topic: TopicName,
     pub(super) messages: Vec<NewMessage>,
-    /// The line number of each message of a batch. It is empty for a single message.
+    /// The line number of each message of a batch. It is empty if the messages have no lines of their own.
     pub(super) line_numbers: Vec<usize>,
     pub(super) age: Option<(Duration, Instant)>,
     pub(super) first_writer_seq: Option<WriterSeq>,
@@ -339,8 +339,11 @@ pub(super) fn parse_messages<'a>(
     let messages: Vec<_> = lines.into_iter().map(parse).collect::<Result<_, Problem>>()?;
 
     if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
-        return Err(Problem::new(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
-            .at_line(*number));
+        return Err(Problem::new(
+            ErrorCode::InvalidBody,
+            "Only the last message can have `end`, which closes the topic.",
+        )
+        .at_line(*number));
     }
     Ok(messages)
 }

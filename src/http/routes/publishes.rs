@@ -70,8 +70,9 @@ struct PublishResult {
 /// Publish separately to many topics
 ///
 /// Each line of the body is a publish to one topic, and has the outcome that it would have on that topic's route. Lines
-/// succeed or fail separately, and are stored in no particular order, so a topic may be in only one of them. All lines
-/// together have at most 1,000 messages. In a line's problem, `line` counts the messages of that line.
+/// succeed or fail separately, so the status is 200 even if all of them fail, and a malformed line fails alone. Blank
+/// lines get no result. Lines are stored in no particular order, so a line is rejected if an earlier one has its topic.
+/// All lines together have at most 1,000 messages.
 #[utoipa::path(post, path = "/publishes", operation_id = "publishEach", tag = "messages",
     request_body(content((PublishBody<'static> = "application/x-ndjson"))),
     responses((status = 200, description = "Each line is stored, or has a problem", body = ResultsBody)))]
@@ -123,8 +124,8 @@ pub(crate) fn parse_lines(
     let mut topics = HashSet::new();
     let mut message_count = 0;
 
-    for (_, line) in publish::numbered_lines(text)? {
-        let body = body::parse::<PublishBody<'_>>(line);
+    for (number, line) in publish::numbered_lines(text)? {
+        let body = body::parse::<PublishBody<'_>>(line).map_err(|problem| problem.at_line(number));
         message_count += body.as_ref().map_or(0, |body| body.messages.len());
         if message_count > BATCH_LINES_MAX {
             return Err(Problem::new(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} messages.")));
@@ -133,28 +134,27 @@ pub(crate) fn parse_lines(
         publishes.push(body.and_then(|body| {
             if !topics.insert(body.topic.clone()) {
                 let detail = "An earlier line has this topic. Put all messages of a topic into one line.";
-                return Err(Problem::new(ErrorCode::InvalidBody, detail));
+                return Err(Problem::new(ErrorCode::InvalidBody, detail).at_line(number));
             }
-            body.into_publish(message_bytes_max, arrived)
+            body.into_publish(number, message_bytes_max, arrived)
         }));
     }
     Ok(publishes)
 }
 
 impl PublishBody<'_> {
-    fn into_publish(self, message_bytes_max: usize, arrived: Instant) -> Result<Publish, Problem> {
+    fn into_publish(self, line: usize, message_bytes_max: usize, arrived: Instant) -> Result<Publish, Problem> {
         let topic = TopicName::parse(&self.topic)?;
         if self.messages.is_empty() {
-            return Err(Problem::new(ErrorCode::InvalidBody, "Send at least one message in `messages`."));
+            return Err(Problem::new(ErrorCode::InvalidBody, "Send at least one message in `messages`.").at_line(line));
         }
 
-        let texts = self.messages.iter().map(|message| message.get().as_bytes());
-        let (line_numbers, messages) =
-            publish::parse_messages((1..).zip(texts), message_bytes_max)?.into_iter().unzip();
+        let texts = self.messages.iter().map(|message| (line, message.get().as_bytes()));
+        let messages = publish::parse_messages(texts, message_bytes_max)?;
         Ok(Publish {
             topic,
-            messages,
-            line_numbers,
+            messages: messages.into_iter().map(|(_, message)| message).collect(),
+            line_numbers: Vec::new(),
             age: self.age_ms.map(|millis| (Duration::from_millis(millis), arrived)),
             first_writer_seq: self.writer_seq.map(|number| WriterSeq::new(number.get())),
         })

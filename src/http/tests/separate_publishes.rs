@@ -53,7 +53,7 @@ async fn a_rejected_line_stores_nothing_and_does_not_affect_the_others() {
     let response = api.send(publishes(&lines)).await;
 
     assert_eq!(outcomes(&response), json!(expected));
-    assert_eq!(response.at("/results/5/problem/line"), 2);
+    assert_eq!(response.at("/results/7/problem/line"), 8);
     for (topic, count) in [("first", 2), ("keyed", 1), ("large", 0), ("invalid", 0), ("early-end", 0), ("last", 1)] {
         assert_eq!(api.get(&format!("/topics/{topic}")).await.at("/messages"), count, "{topic}");
     }
