@@ -177,6 +177,7 @@ def test_a_gateway_may_know_only_the_routes_of_topics(node, names, monkeypatch, 
 
 def test_a_burst_that_cannot_share_makes_few_requests_at_a_time(node, topic, monkeypatch):
     monkeypatch.setattr(_permits, "REQUESTS_MAX", 2)
+    monkeypatch.setattr(_permits, "HOLD_MAX", WAIT)
     monkeypatch.setattr(_sharing, "PAUSE_MIN", math.inf)
     active, counts = set(), []
 
@@ -190,6 +191,40 @@ def test_a_burst_that_cannot_share_makes_few_requests_at_a_time(node, topic, mon
     burst = publishes([f"{topic}:{n}" for n in range(10)])
     assert outcomes(Proxy(count).run(node.url, burst, burst)) == [2] * 10
     assert max(counts) <= 2
+
+
+def test_slow_topics_do_not_stall_a_burst_that_cannot_share(node, names, monkeypatch):
+    monkeypatch.setattr(_permits, "REQUESTS_MAX", 1)
+    has_last_arrived = asyncio.Event()
+
+    async def hold_until_last(request):
+        if request.url.path.endswith(names[-1]):
+            has_last_arrived.set()
+        elif request.url.path != SHARED:
+            await has_last_arrived.wait()
+        return without_the_route(request)
+
+    assert outcomes(Proxy(hold_until_last).run(node.url, publishes(names, patience=0))) == [1, 1, 1]
+
+
+def test_a_topic_that_is_no_text_fails_only_its_own_call(node, names):
+    first, invalid, last = Proxy().run(node.url, publishes([names[0], 42, names[1]]))
+
+    assert isinstance(invalid, TypeError)
+    assert outcomes([first, last]) == [1, 1]
+
+
+def test_a_shared_request_skips_a_node_that_refuses_the_connection(node, names):
+    def refuse_first(request):
+        if len(proxy.requests) == 1:
+            raise httpx.ConnectError("refused")
+        return forward(request)
+
+    proxy = Proxy(refuse_first)
+    urls = [node.url, node.url.replace("127.0.0.1", "localhost")]
+
+    assert outcomes(proxy.run(urls, publishes(names))) == [1, 1, 1]
+    assert proxy.paths == [SHARED, SHARED]
 
 
 @contextmanager

@@ -39,6 +39,9 @@ class Patience:
         """How long to wait for one silent node: half of the retry timeout for the first, then a quarter each."""
         return max(self.left / 2, self._seconds / 4)
 
+    def extend(self, seconds: float) -> None:
+        self._age_max += seconds
+
     def extend_for_rate_limit(self, wait: float) -> None:
         """Restarts a default retry timeout after a wait that `--max-publish-rate` imposes."""
         if isinstance(self._seconds, DefaultPatience):

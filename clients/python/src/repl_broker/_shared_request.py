@@ -1,5 +1,6 @@
 """`POST /publishes`: one request with the batches of several topics, which succeed or fail separately."""
 
+import copy
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -54,12 +55,23 @@ class SharedRequest:
     async def send(self, patience: Patience) -> list[Result]:
         """Returns a result for each batch, also if the whole request fails."""
         try:
-            return await self._fetch(patience)
+            return await self._fetch_from_any_node(patience)
         except Exception as error:  # noqa: BLE001 (the topics' own routes raise it again, if it concerns them)
-            return [self._miss_of(error)] * len(self._batches)
+            return [self._miss_of(error) for _ in self._batches]
 
     def timeout(self) -> Miss:
         return Miss(may_be_stored=True, failure=self._attempts.error("timeout", "no answer in time"))
+
+    async def _fetch_from_any_node(self, patience: Patience) -> list[Result]:
+        """Skips the nodes that refuse the connection, since nothing was sent to them."""
+        for _ in range(len(self._session.nodes) - 1):
+            try:
+                return await self._fetch(patience)
+            except httpx.ConnectError:
+                self._session.nodes.failed(self.url)
+                self._attempts = Attempts(self._session)
+                self.url = self._attempts.url
+        return await self._fetch(patience)
 
     async def _fetch(self, patience: Patience) -> list[Result]:
         request = Request("POST", PATH, {}, NDJSON, self._content)
@@ -86,11 +98,15 @@ class SharedRequest:
                 self._session.io.avoid_old_connections(self.url)
                 return self.timeout()
             case UnavailableError() if is_from_broker(error.problem) and _is_worth_waiting(error):
-                return _backoff_after(error)
+                # Each call raises its own error, or their tracebacks would accumulate in one.
+                return _backoff_after(copy.copy(error))
             case UnavailableError(code=code) if code in CODES_WITHOUT_EFFECT:
                 return Miss()
             case UnavailableError(status=int(status)) if 400 <= status < 500:
                 return Miss(may_be_stored=is_temporary(status), blames_sharing=True)
+            case httpx.ConnectError():
+                self._session.nodes.failed(self.url)
+                return Miss()
             case UnavailableError() | httpx.RequestError():
                 self._session.nodes.failed(self.url)
         return Miss(may_be_stored=True, blames_sharing=True)

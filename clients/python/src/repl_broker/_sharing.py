@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from ._io import Background, Signal
-from ._patience import Patience
+from ._patience import Patience, Stopwatch
 from ._permits import Permits
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch
 from ._session import Session
@@ -121,6 +121,7 @@ class Sharing:
     async def _lead(self, key: object, share: Share[T], linger: float) -> None:
         io = self._session.io
         loop = io.loop
+        stopwatch = Stopwatch()
         try:
             await io.sleep(linger)
         except BaseException:
@@ -129,6 +130,12 @@ class Sharing:
         finally:
             with self._lock:
                 group = self._groups.pop(key, [])
+
+            # A pipe's source may have blocked the event loop meanwhile, which is no failure of the broker.
+            if linger:
+                for each in group:
+                    each.patience.extend(stopwatch.age)
+
             # The garbage collector gets here if the group's event loop was closed.
             if io.loop is loop:
                 self._dispatch([each for each in group if each.result is None])
@@ -201,7 +208,9 @@ def _pack(group: list[Share[Any]]) -> Iterator[dict[Share[Any], Batch[Any]]]:
             # The member waits for the next group, rather than send alone what arrives in a moment.
             share.settle([])
             continue
-        if batch.topic in topics or share.seconds <= 0:
+        # A topic that JSON can't hold must fail in its own call, and not in the one that builds the request.
+        is_text = isinstance(batch.topic, str) and batch.topic.isprintable()
+        if not is_text or batch.topic in topics or share.seconds <= 0:
             continue
 
         batch_size = size_of(batch)
