@@ -8,48 +8,53 @@ const LINGER_MS = 30
 const EXTRA_MS_MAX = 20
 const WRITERS_PER_EXTRA_MS = 5
 
-/** The writers of a client that are collecting chunks, by their option `lingerMs`. Each has a function that wakes it. */
-export type Lingerers = Map<number | undefined, Set<() => void>>
+/** The writers of a client that are collecting chunks, by their option `lingerMs`. */
+export type Lingerers = Map<number | undefined, Set<Linger>>
 
 /** A writer's wait for more chunks. */
 export interface Linger {
   readonly over: Promise<void>
-  /** Ends the wait now, also for the other writers. */
+  /** Whether the writer has no more chunks, and waits only to share the request of others. */
+  isDone: boolean
+  /** Ends the wait now. */
   end(): void
-  /** Ends the wait now, unless it is the short default one, and lets this writer share the request of others. */
+  /** Records that no more chunks will come. Only the short default wait goes on, while others expect chunks. */
   hurry(): void
 }
 
 /**
- * Waits for more chunks. All writers with the same `lingerMs` continue when the first of them does, so that their
- * batches share a request. Each has a timer of its own, since a Cloudflare Worker cancels a finished request's timers.
+ * Waits for more chunks. All writers with the same `lingerMs` continue when the first of them has waited that long, so
+ * that their batches share a request.
  */
 export function linger(lingerers: Lingerers, lingerMs: number | undefined): Linger {
   const waiting = lingerers.get(lingerMs) ?? new Set()
   lingerers.set(lingerMs, waiting)
   const isDefault = lingerMs === undefined
-
-  const end = (): void => {
-    if (lingerers.get(lingerMs) === waiting) lingerers.delete(lingerMs)
-    for (const wake of waiting) wake()
-    waiting.clear()
-  }
+  const endAll = (): void => waiting.forEach(({end}) => end())
 
   let timer = setTimeout(() => {
     const extraMs = isDefault ? Math.min(Math.floor(waiting.size / WRITERS_PER_EXTRA_MS), EXTRA_MS_MAX) : 0
-    if (extraMs > 0) timer = setTimeout(end, extraMs)
-    else end()
+    if (extraMs > 0) timer = setTimeout(endAll, extraMs)
+    else endAll()
   }, lingerMs ?? LINGER_MS)
 
-  const over = new Promise<void>((resolve) => {
-    waiting.add(() => {
+  let resolve: () => void
+  const wait: Linger = {
+    over: new Promise((settle) => (resolve = settle)),
+    isDone: false,
+    end() {
       clearTimeout(timer)
+      const wasLast = waiting.delete(wait) && waiting.size === 0
+      if (wasLast) lingerers.delete(lingerMs)
       resolve()
-    })
-  })
-
-  const hurry = (): void => {
-    if (waiting.size === 1 || !isDefault) end()
+    },
+    hurry() {
+      wait.isDone = true
+      if (!isDefault) return wait.end()
+      for (const other of waiting) if (!other.isDone) return
+      endAll()
+    },
   }
-  return {over, end, hurry}
+  waiting.add(wait)
+  return wait
 }

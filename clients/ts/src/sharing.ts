@@ -1,7 +1,7 @@
 // Lets the batches of different topics that are ready in the same tick share a request.
 //
 // Only a batch's first attempt is shared. Whatever that doesn't store goes to its topic's own route, with the same
-// keys. Retries, tokens and errors are therefore the same as without sharing, and no topic waits for another.
+// keys. Retries, tokens and errors are therefore the same as without sharing, and no topic waits for another's retries.
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {ReplError, UnavailableError} from './error.js'
@@ -11,6 +11,7 @@ import type {Acknowledgement} from './message.js'
 import {isAboutToken} from './policy.js'
 import {BATCH_LINES_MAX} from './publish.js'
 import {request, type Attempts} from './request.js'
+import {userOf} from './token.js'
 
 /** A topic's batch, which becomes one line of a shared request. */
 export interface Offer {
@@ -25,10 +26,7 @@ export interface Offer {
 }
 
 /** What a request to a topic's route has to know about an earlier attempt. It is empty if there was none. */
-export interface Resend extends Pick<Request, 'origin' | 'sender' | 'failure'> {
-  /** Must be called if the topic's route stores the batch. */
-  readonly onStored?: (() => void) | undefined
-}
+export type Resend = Pick<Request, 'origin' | 'sender' | 'failure' | 'send'>
 
 /** A client's state of sharing. */
 export interface Sharing {
@@ -56,14 +54,17 @@ interface LineResult {
   readonly retryAfter?: number
 }
 
-/** Where, as whom and when a shared request was sent. The first two are unset until then. */
+/** Where, with which token and when a shared request was sent. `url` is unset until then. */
 interface Attempt {
   url?: string
-  sender?: string
+  token?: string | undefined
   readonly ageMs: () => number
 }
 
-/** Queues a batch until the end of the tick. Returns a function that withdraws it. */
+/**
+ * Queues a batch until the end of the tick. Returns a function that says that nobody waits for its result any more. The
+ * batch is settled only with its request, or the topic's next batch could overtake it.
+ */
 export function share(context: Context, offer: Offer): () => void {
   const {sharing} = context
   const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
@@ -76,7 +77,6 @@ export function share(context: Context, offer: Offer): () => void {
   group.chars += chars
 
   return () => {
-    offer.settle({})
     if (++group.withdrawn === group.offers.length) group.abort?.abort()
   }
 }
@@ -98,43 +98,49 @@ function openGroup(context: Context): Group {
 
 /** Makes one attempt, and settles each batch. */
 async function post(context: Context, group: Group): Promise<void> {
-  const {sharing, clock, states} = context
+  const {sharing, clock, states, needs} = context
   const attempt: Attempt = {ageMs: stopwatch(clock)}
-  const onStored = (): void => pause(context)
-  let {offers} = group
+  const need = {publish: group.offers.map(({topic}) => topic)}
+  const sent: Offer[] = []
 
   const content = (user: string): Partial<Request> => {
-    attempt.sender = user
-    offers = offers.filter((offer) => offer.isValidFor(user) || offer.settle({}))
-    if (offers.length === 0) throw new ReplError('closed', 'no messages')
-    return {body: offers.map(lineOf).join('\n')}
+    for (const offer of group.offers) {
+      if (offer.isValidFor(user)) sent.push(offer)
+      else offer.settle({})
+    }
+    if (sent.length === 0) throw new ReplError('closed', 'no messages')
+    return {body: sent.map(lineOf).join('\n')}
   }
 
   let results: readonly LineResult[]
+  needs?.open.add(need)
   try {
     results = await sendOnce(context, group, attempt, content)
-    if (results.length !== offers.length) throw foreign(`${attempt.url}`, 200)
+    if (!sent.every((offer, n) => isResultOf(offer, results[n]))) throw foreign(`${attempt.url}`, 200)
   } catch (error) {
-    const resend = resendAfter(attempt, error)
-    const mayNeedRoute = attempt.url && error instanceof UnavailableError && !isBusyBroker(error)
-    for (const offer of offers) offer.settle({...resend, ...(mayNeedRoute && {onStored})})
+    // The calls may have no time left to show that their topics' routes work.
+    if ((error as UnavailableError).code === 'timeout') pause(context)
+    const resend = resendAfter(attempt, error, !isBusyBroker(error as UnavailableError))
+    for (const offer of group.offers) offer.settle(resend)
     return
+  } finally {
+    needs?.open.delete(need)
   }
 
   states.publishes++
+  needs?.succeeded({publish: sent.filter((_, n) => results[n]?.messages).map(({topic}) => topic)})
   let hasWorked = true
-  offers.forEach((offer, n) => {
+  sent.forEach((offer, n) => {
     const {messages, problem = {}, retryAfter = 0} = results[n] as LineResult
     if (messages) {
-      states.received(messages.at(-1) as Acknowledgement)
+      states.received(Object(messages.at(-1)))
       return offer.settle(messages)
     }
 
     // An application's permission check may need to see the topic in the URL.
     const error = statusError(problem.status ?? 0, {isBroker: true, problem, isLarge: false}, retryAfter * 1_000)
-    const mayNeedRoute = isAboutToken(error)
-    if (mayNeedRoute) hasWorked = false
-    offer.settle({...resendAfter(attempt, error), ...(mayNeedRoute && {onStored})})
+    if (isAboutToken(error)) hasWorked = false
+    offer.settle(resendAfter(attempt, error, isAboutToken(error)))
   })
   if (hasWorked) sharing.pauses = 0
 }
@@ -146,15 +152,16 @@ async function sendOnce(
   attempt: Attempt,
   content: Attempts['content'],
 ): Promise<readonly LineResult[]> {
-  // A rejection may concern only this route. It bypasses the retry policy, which would probe or fetch another token.
-  let rejection: UnavailableError | undefined
-  const sendOrRecord: typeof send = (context, url, ...rest) => {
-    attempt.url = url
-    return send(context, url, ...rest).catch((error: UnavailableError) => {
-      if (error.code !== 'not-a-broker') throw error
-      rejection = error
-      return {status: 0, body: undefined}
+  // A rejection may concern only this route. It is wrapped to bypass the retry policy, which would probe the proxy or
+  // fetch another token.
+  const sendAndRecord: typeof send = (context, url, token, ...rest) => {
+    Object.assign(attempt, {url, token})
+    return send(context, url, token, ...rest).catch((error: ReplError) => {
+      throw error.code === 'not-a-broker' ? new ReplError('rejected', 'a shared request', error) : error
     })
+  }
+  const giveUp = (_: number, error: UnavailableError): never => {
+    throw error
   }
 
   group.abort = new AbortController()
@@ -162,28 +169,37 @@ async function sendOnce(
     method: 'POST',
     path: '/publishes',
     headers: {'Content-Type': 'application/x-ndjson'},
-    topics: group.offers.map(({topic}) => topic),
     expects: 'results',
     signal: group.abort.signal,
-    send: sendOrRecord,
+    send: sendAndRecord,
   }
-  const giveUp = (_: number, error: UnavailableError): never => {
-    throw error
-  }
-
-  const {body} = await request(context, init, {content, waitMs: giveUp, hasTime: () => true})
-  if (rejection) throw rejection
-  return [...(body as {results: LineResult[]}).results]
+  const {body} = await request(context, init, {content, waitMs: giveUp, hasTime: () => true}).catch(
+    (error: ReplError) => Promise.reject(error.code === 'rejected' ? error.cause : error),
+  )
+  return (body as {results: LineResult[]}).results
 }
 
-function resendAfter({url, sender, ageMs}: Attempt, error: unknown): Resend {
+function isResultOf(offer: Offer, result: LineResult | undefined): boolean {
+  return result?.messages ? result.messages.length === offer.messages.length : !!result?.problem
+}
+
+/** @param mayNeedRoute Whether the failure may be due to the shared route. */
+function resendAfter({url, token, ageMs}: Attempt, error: unknown, mayNeedRoute: boolean): Resend {
   const {code, status = 0} = error as UnavailableError
+  const sender = url && userOf(token)
   const mayBeStored = url && !(status >= 400 && status < 500)
   const origin: Origin | undefined = mayBeStored ? [() => Math.ceil(ageMs()), sender] : undefined
 
   // These failures have used up time, or ask for a wait, so they count as the first attempt on the topic's route.
   const counts = error instanceof UnavailableError && (code === 'timeout' || code === 'no-way' || isBusyBroker(error))
-  return {origin, sender, failure: counts ? {url, error} : undefined}
+
+  // A success at another node, or with another token, says nothing about the route.
+  const sendAndCompare: typeof send = async (context, nextUrl, nextToken, ...rest) => {
+    const response = await send(context, nextUrl, nextToken, ...rest)
+    if (mayNeedRoute && nextUrl === url && nextToken === token) pause(context)
+    return response
+  }
+  return {origin, sender, failure: counts ? {url, error} : undefined, send: sendAndCompare}
 }
 
 function isBusyBroker({code, response}: UnavailableError): boolean {

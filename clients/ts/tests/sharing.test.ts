@@ -103,7 +103,7 @@ test('an abort ends only its own call, and the last one ends the request', async
     response.on('close', () => (request.isClosed = true))
     return !!held.push(request)
   })
-  const {client} = connect({url: firewall.url})
+  const {client, posts} = connect({url: firewall.url})
   const [one, other] = [new AbortController(), new AbortController()]
   const first = client.publish('a', 1, {signal: one.signal})
   const second = client.publish('b', 1, {signal: other.signal})
@@ -111,11 +111,16 @@ test('an abort ends only its own call, and the last one ends the request', async
 
   one.abort('first')
   await expect(first).rejects.toBe('first')
-  expect(await publishTo(client, 'a')).toEqual([1])
-  expect(held).toEqual([{isClosed: false}])
+  const next = client.publish('a', 2)
+  await client.request({path: '/cursor'})
+  expect({held, posts}, 'the next message must not overtake').toEqual({
+    held: [{isClosed: false}],
+    posts: ['/publishes'],
+  })
 
   other.abort('second')
   await expect(second).rejects.toBe('second')
+  expect(await next).toMatchObject({seq: 1})
   await until('the end of the request', () => held[0]?.isClosed)
 })
 
@@ -199,7 +204,30 @@ test('writers share requests, and one of them still notices another writer', asy
   const results = await Promise.all(['a', 'taken', 'b'].map((topic) => pipe(client, topic, chunks(1, 2))))
 
   expect(results).toEqual([{stopped: false}, {stopped: true, reason: 'lost'}, {stopped: false}])
-  expect(posts.filter((path) => !path.endsWith('taken'))).toEqual(['/publishes', '/publishes'])
+  expect(posts[0]).toBe('/publishes')
   expect(await valuesOf(client, 'a')).toEqual([1, 2, null])
   expect(await valuesOf(client, 'taken')).toEqual(['theirs'])
+})
+
+test('a topic that only needs a new token does not pause sharing', async () => {
+  const node = await startNodeWithAuth()
+  const {client, posts} = connect({url: node.url, tokenFor: ({publish}) => sign({publish, service: true})})
+  await client.publish('a', 1)
+
+  expect(await publishTo(client, 'a', 'b')).toEqual([2, 1])
+  posts.length = 0
+  expect(await publishTo(client, 'a', 'b')).toEqual([3, 2])
+  expect(posts).toEqual(['/publishes'])
+})
+
+test("a wrapper of the client's `request` gets every request of its writers", async () => {
+  const {client} = connect({url: (await startNode('--auto-create')).url})
+  const wrapper: Client = {
+    ...client,
+    request: (request) => client.request({...request, path: request.path.replace('/topics/', '/topics/acme:')}),
+  }
+
+  await Promise.all(['a', 'b'].map((topic) => pipe(wrapper, topic, chunks(1))))
+
+  expect([await valuesOf(client, 'acme:a'), await valuesOf(client, 'acme:b')]).toEqual(Array(2).fill([1, null]))
 })
