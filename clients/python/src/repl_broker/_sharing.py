@@ -176,9 +176,10 @@ class Sharing:
         for share, batch in batches.items():
             share.batch = batch
             share.flight = flight
-        flight.background = self._session.io.start(lambda: self._complete(flight.request, batches))
+        flight.background = self._session.io.start(lambda: self._complete(flight, batches))
 
-    async def _complete(self, request: SharedRequest, batches: dict[Share[Any], Batch[Any]]) -> None:
+    async def _complete(self, flight: Flight, batches: dict[Share[Any], Batch[Any]]) -> None:
+        request = flight.request
         results = await request.send(max(batches, key=lambda share: share.seconds).patience)
 
         # The calls may have no time left to show that their topics' own routes work.
@@ -189,6 +190,8 @@ class Sharing:
 
         for share, result in zip(batches, results, strict=True):
             share.settle(result)
+        # Breaks the reference cycle, which would leave every message to the garbage collector and its long pauses.
+        flight.waiting.clear()
 
 
 def _has_worked(results: list[Result]) -> bool:
