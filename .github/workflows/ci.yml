@@ -13,7 +13,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # For loop devices and network namespaces.
       options: --init --privileged --volume /dev:/dev
     steps:

@@ -5,7 +5,7 @@
 #   docker run --publish 127.0.0.1:7375:7375 --volume repl:/var/lib/repl repl --insecure
 #
 # docs/containers.md has the procedures. `make test-containers` runs the last stage with Podman, on a stand-in for the base image.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \

@@ -168,7 +168,8 @@ impl KeySet {
     }
 
     fn hmac(secret: &[u8]) -> Self {
-        Self(vec![Key { algorithm: Algorithm::HS256, id: None, key: DecodingKey::from_secret(secret) }])
+        let key = DecodingKey::from_secret(secret).expect("a secret has a minimum length");
+        Self(vec![Key { algorithm: Algorithm::HS256, id: None, key }])
     }
 
     fn bounded(self) -> Result<Self, KeyError> {
@@ -239,7 +240,7 @@ impl Key {
             }
             AlgorithmParameters::OctetKey(octets) => {
                 let secret = decode_base64(&octets.value).filter(|secret| secret.len() >= SECRET_BYTES_MIN)?;
-                (Algorithm::HS256, KeyAlgorithm::HS256, DecodingKey::from_secret(&secret))
+                (Algorithm::HS256, KeyAlgorithm::HS256, DecodingKey::from_secret(&secret).ok()?)
             }
             _ => return None,
         };

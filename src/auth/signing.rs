@@ -118,7 +118,8 @@ impl SigningKey {
 
     /// Parses a secret for HS256. Ignores surrounding whitespace.
     pub(crate) fn from_secret(text: &[u8]) -> Result<Self, SigningError> {
-        Ok(Self { algorithm: Algorithm::HS256, key: EncodingKey::from_secret(secret_bytes(text)?) })
+        let key = EncodingKey::from_secret(secret_bytes(text)?).expect("a secret has a minimum length");
+        Ok(Self { algorithm: Algorithm::HS256, key })
     }
 
     /// Signs a token.

@@ -13,9 +13,12 @@
 
 use std::io;
 
+use std::convert::Infallible;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
@@ -25,10 +28,10 @@ use super::types::{LogId, Proposal, RaftEntry};
 /// The bytes can't be decoded.
 #[derive(Debug, Error)]
 #[error("the data is corrupt, or was encoded by an incompatible version")]
-pub struct CodecError(#[source] pub(super) Option<postcard::Error>);
+pub struct CodecError(#[source] pub(super) Option<DeserializerError<UnexpectedEnd, Infallible>>);
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Bytes {
-    postcard::to_stdvec(message).expect("messages hold nothing that postcard can't write").into()
+    postcard::to_vec(message).expect("messages hold nothing that postcard can't write").into()
 }
 
 /// Decodes a message. Trailing bytes are ignored, because a later version may have added fields.

@@ -309,7 +309,7 @@ impl MigrationListener {
             (streams_told_to_move < migration.scope.stream_count_max()).then_some(streams_told_to_move + 1)
         };
         let is_needed =
-            migration.streams_told_to_move.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+            migration.streams_told_to_move.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
         if is_needed {
             self.moving_stream_token = Some(migration.moving_streams.token());
         }

@@ -142,7 +142,7 @@ fn sign(claims: &Value) -> String {
 }
 
 fn sign_with(header: &Header, claims: &Value) -> String {
-    jsonwebtoken::encode(header, claims, &EncodingKey::from_secret(SECRET)).expect("signed")
+    jsonwebtoken::encode(header, claims, &EncodingKey::from_secret(SECRET).expect("a key")).expect("signed")
 }
 
 /// Verifies a token with these claims, signed with the secret.
@@ -184,7 +184,7 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
     // An attacker signs with the public key as if it were a secret.
     let claims = json!({ "exp": NOW_SECONDS + 60, "repl": { "admin": true } });
     for secret in [rsa.public.as_bytes(), rsa.public.trim().as_bytes()] {
-        let key = EncodingKey::from_secret(secret);
+        let key = EncodingKey::from_secret(secret).expect("a key");
         let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("signed");
         assert_eq!(verifier(rsa.keys()).verify(&forged, now()).err(), Some(TokenError::UnknownKey));
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
@@ -204,7 +204,8 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
     // A token can't supply its own key: the key URL (`jku`) in its header is ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
     header.jku = Some("https://evil.example/jwks.json".to_owned());
-    let other = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine")).expect("signed");
+    let other =
+        jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine").expect("a key")).expect("signed");
     assert_eq!(hmac_verifier().verify(&other, now()).err(), Some(TokenError::Signature));
     header.crit = Some(vec!["b64".to_owned()]);
     assert_eq!(hmac_verifier().verify(&sign_with(&header, &claims), now()).err(), Some(TokenError::Critical));
@@ -600,7 +601,7 @@ fn oversized_user_data_loses_its_largest_fields() {
 fn a_passphrase_is_accepted_as_a_hub_secret_but_a_public_key_in_any_form_is_not() {
     let passphrase = "a long passphrase that has been in use for years";
     let keys = KeySet::secret_or_keys(format!("{passphrase}\r\n").as_bytes()).expect("a secret");
-    let key = EncodingKey::from_secret(passphrase.as_bytes());
+    let key = EncodingKey::from_secret(passphrase.as_bytes()).expect("a key");
     let token = jsonwebtoken::encode(&Header::default(), &json!({ "exp": NOW_SECONDS + 60 }), &key).expect("signed");
     assert!(verifier(keys).verify(&token, now()).is_ok());
     assert!(matches!(KeySet::secret_or_keys(b"a short one"), Err(KeyError::Short { .. })));

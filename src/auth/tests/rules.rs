@@ -138,7 +138,7 @@ proptest! {
         // The second round finds the accepted tokens in the cache.
         for (claims, is_forged) in tokens.iter().chain(&tokens) {
             let secret = if *is_forged { b"another secret".as_slice() } else { SECRET };
-            let token = jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(secret)).expect("signed");
+            let token = jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(secret).expect("a key")).expect("signed");
             match (without.verify(&token, now()), with.verify(&token, now())) {
                 (Ok(before), Ok(after)) => prop_assert!(before.has_same_permissions(&after)),
                 (Err(before), Ok(_)) => prop_assert!(false, "admitted, although {before}"),

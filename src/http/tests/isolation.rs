@@ -127,7 +127,7 @@ async fn per_user_limit_errors_name_their_setting_and_service_tokens_are_exempt(
 #[tokio::test]
 async fn a_token_with_an_unknown_claim_is_refused_and_the_error_names_the_claim() {
     let claims = json!({ "exp": new_token().expires_at.as_millis() / 1_000, "repl": { "servce": true } });
-    let key = jsonwebtoken::EncodingKey::from_secret(SECRET);
+    let key = jsonwebtoken::EncodingKey::from_secret(SECRET).expect("a key");
     let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("a token");
     let refusal = Api::with_auth(&[]).await.get_as(&token, "/topics").await;
     assert!(refusal.code() == "invalid-token" && refusal.text().contains("`servce`"), "{}", refusal.text());

@@ -32,7 +32,7 @@ pub(super) fn hub() -> Hub {
 
 fn sign(secret: &[u8], kind: &str, claims: &Value) -> String {
     let header = Header { typ: Some(kind.to_owned()), ..Header::default() };
-    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(secret)).expect("a token")
+    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(secret).expect("a key")).expect("a token")
 }
 
 fn in_an_hour() -> u64 {

@@ -1,5 +1,8 @@
 //! Versioned encoding: a version byte, then [postcard](https://postcard.jamesmunns.com/wire-format).
 
+use std::convert::Infallible;
+
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -14,7 +17,7 @@ pub enum CodecError {
     #[error("no bytes")]
     Empty,
     #[error("the bytes are damaged")]
-    Malformed(#[source] postcard::Error),
+    Malformed(#[source] Option<DeserializerError<UnexpectedEnd, Infallible>>),
     #[error("{bytes} bytes follow the end of the value")]
     Trailing { bytes: usize },
 }
@@ -71,13 +74,14 @@ where
     Ok((value, earlier, later))
 }
 
-pub(in crate::state) fn append<T: Serialize>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("our types can be serialised, and a vector can grow")
+pub(in crate::state) fn append<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::to_extend(value, &mut bytes).expect("our types can be serialised, and a vector can grow");
+    bytes
 }
 
 /// Reads a value, and returns the bytes after it.
 pub(in crate::state) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
-    postcard::take_from_bytes(bytes).map_err(CodecError::Malformed)
+    postcard::take_from_bytes(bytes).map_err(|error| CodecError::Malformed(Some(error)))
 }
 
 /// Checks that no bytes are left.

@@ -96,10 +96,10 @@ fn a_settings_extension_around_an_unsupported_or_nested_command_fails_to_parse()
 fn command_outcomes_keep_their_released_wire_encoding() {
     let existing = TopicSettings { retention: RETENTION, expiry: Expiry::AfterSeconds(5), ..TopicSettings::default() };
     let refused = Err(Refusal::Item(Some((0, ItemRefusal::TopicEnded))));
-    let mut serializer = postcard::Serializer { output: postcard::ser_flavors::StdVec::new() };
+    let mut serializer = postcard::Serializer::from_flavor(postcard::ser_flavors::ExtendFlavor::new(Vec::new()));
     serialize_outcomes(&[Ok(Reply::Done), Err(Refusal::TopicExists { existing }), refused], &mut serializer)
         .expect("a vector can grow");
-    let bytes = postcard::ser_flavors::Flavor::finalize(serializer.output).expect("bytes");
+    let bytes = serializer.finalize().expect("bytes");
     assert_eq!(bytes, [3, 0, 6, 1, 1, 1, 2, 3, 0, 0, 4, 0]);
 
     let none_stored = codec::decode_unversioned::<Vec<Outcome>>(&bytes).expect("outcomes").remove(2);

@@ -135,7 +135,7 @@ pub(crate) fn encode_message_index(key: &PackedKey, value: &[u8]) -> Vec<u8> {
 pub(crate) fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Vec<Message>, CodecError> {
     match RowKey::parse(key) {
         Some(RowKey::Messages(_, first)) => unpack_messages(topic, first, value),
-        _ => Err(CodecError::Malformed(postcard::Error::DeserializeUnexpectedEnd)),
+        _ => Err(CodecError::Malformed(None)),
     }
 }
 

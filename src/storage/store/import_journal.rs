@@ -174,8 +174,8 @@ impl ImportJournal {
 
 impl Record {
     fn encode(&self) -> Vec<u8> {
-        let payload = postcard::to_stdvec(self).expect("a vector can grow");
-        postcard::to_stdvec(&(payload.as_slice(), checksum(&payload))).expect("a vector can grow")
+        let payload = postcard::to_vec(self).expect("a vector can grow");
+        postcard::to_vec(&(payload.as_slice(), checksum(&payload))).expect("a vector can grow")
     }
 
     /// Decodes the record at the start of `bytes`, and also returns the remaining bytes.

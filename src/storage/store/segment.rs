@@ -85,7 +85,7 @@ impl<'a> TableEntry<'a> {
     fn append(table: &mut Vec<u8>, key: Key, value: &[u8]) {
         table.extend_from_slice(&key);
         let summary = key.packed().map(|key| rows::encode_message_index(key, value)).unwrap_or_default();
-        postcard::to_io(&(CRC_BYTES + value.len(), summary.as_slice()), table).expect("a vector can grow");
+        postcard::to_extend(&(CRC_BYTES + value.len(), summary.as_slice()), table).expect("a vector can grow");
     }
 }
 

@@ -437,7 +437,7 @@ fn a_segment_whose_table_omits_a_row_is_unreadable_even_if_the_checksum_matches(
     let (rows, table) = intact.split_at(2 * 14);
 
     let unreadable_segments = |table: &[u8]| {
-        let record = postcard::to_stdvec(&(rows.len(), table.len(), crc32c::crc32c(table), [0_u8].as_slice()));
+        let record = postcard::to_vec(&(rows.len(), table.len(), crc32c::crc32c(table), [0_u8].as_slice()));
         let manifest = [(number, record.expect("encodes").into())].into();
         Segments::open(&store.inner.directory, &manifest).expect("opens").unreadable.len()
     };
@@ -456,7 +456,7 @@ fn fuzz_tables_of_segments() {
     let (rows, table) = intact.split_at(9 * 14);
     Target { iterations_divisor: 10, ..Target::new("tables of segments", vec![table.to_vec()]) }.run(|table| {
         fs::write(&file, [rows, table].concat()).expect("writes");
-        let record = postcard::to_stdvec(&(rows.len(), table.len(), crc32c::crc32c(table), [2_u8].as_slice()));
+        let record = postcard::to_vec(&(rows.len(), table.len(), crc32c::crc32c(table), [2_u8].as_slice()));
         if let Ok(segments) = Segments::open(&directory, &[(number, record.expect("encodes").into())].into()) {
             let _ = segments.verify_newest();
         }

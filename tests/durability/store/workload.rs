@@ -99,7 +99,7 @@ impl<G: Generations> Workload for StoreWorkload<G> {
         };
         let mut store = opened.expect("opens");
         let next = generations::number(&store) + 1;
-        for step in 0.. {
+        for step in 0..u64::MAX {
             store = G::advance(store, dir, next + step);
             acknowledge(step);
         }

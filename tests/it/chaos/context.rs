@@ -43,6 +43,10 @@ pub(super) fn user_token(user: &str) -> String {
 fn token(subject: &str, permissions: &Value) -> String {
     let now = jiff::Timestamp::now().as_second();
     let claims = json!({ "sub": subject, "iat": now, "exp": now + 3600, "repl": permissions });
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(TOKEN_SECRET.as_bytes()))
-        .expect("signed")
+    jsonwebtoken::encode(
+        &Header::default(),
+        &claims,
+        &EncodingKey::from_secret(TOKEN_SECRET.as_bytes()).expect("a key"),
+    )
+    .expect("signed")
 }

@@ -28,7 +28,8 @@ fn sign(secret: &str, mut claims: Value) -> String {
     members.entry("iat").or_insert(now.into());
     members.entry("exp").or_insert((now + 600).into());
     members.entry("aud").or_insert("shop".into());
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(secret.as_bytes())).expect("signed")
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(secret.as_bytes()).expect("a key"))
+        .expect("signed")
 }
 
 fn token(user: &str, readable: &str) -> String {

@@ -64,7 +64,7 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
             let status =
                 ((0, None::<f64>, 1, 0, "0.3.0", false), Timestamp::now().as_millisecond().unsigned_abs(), 10_u8, "{}");
             if request.kind == STATUS {
-                let _ = request.replier.respond(postcard::to_stdvec(&status).expect("encoded").into());
+                let _ = request.replier.respond(postcard::to_vec(&status).expect("encoded").into());
             }
         }
     };
@@ -73,7 +73,7 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
             tokio::spawn(serve(endpoint.clone(), stream));
         }
     });
-    let announce = postcard::to_stdvec(&(id, member)).expect("encoded");
+    let announce = postcard::to_vec(&(id, member)).expect("encoded");
     peer.call(ANNOUNCE, announce.into(), Duration::from_secs(20)).await.expect("a reply").to_vec()
 }
 
@@ -81,7 +81,7 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
 async fn a_node_that_cannot_read_the_format_is_told_that_it_is_too_old_to_join() {
     let cluster = Cluster::of(1).await;
     // `AnnounceReply::Expelled`, `Expelled::TooOld`, the format, and the oldest release that reads it.
-    let too_old = postcard::to_stdvec(&(2_u8, 2_u8, 11_u8, "0.4.0")).expect("encoded");
+    let too_old = postcard::to_vec(&(2_u8, 2_u8, 11_u8, "0.4.0")).expect("encoded");
     assert_eq!(announce_old_node(&cluster, 2).await, too_old);
 
     cluster.nodes[0].wait_for_log("Node 2 (http://old) is too old to join: upgrade it to repl 0.4.0 or later.").await;

@@ -107,7 +107,7 @@ async fn a_raw_stream_reports_an_expired_token_and_gets_503_at_the_stream_limit(
     let mut cluster = Cluster::without_nodes(&["--auto-create", "--max-streams-per-subject", "1"]);
     let secret = cluster.write_token_secret();
     cluster.add(&["--token-secret-file", &secret]).await;
-    let key = jsonwebtoken::EncodingKey::from_secret(&std::fs::read(&secret).expect("a secret"));
+    let key = jsonwebtoken::EncodingKey::from_secret(&std::fs::read(&secret).expect("a secret")).expect("a key");
     let open = async |subject: &str, seconds: i64| {
         let claims = json!({ "sub": subject, "exp": jiff::Timestamp::now().as_second() + seconds, "repl": { "subscribe": ["a"] } });
         let token = jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).expect("signed");

@@ -154,10 +154,10 @@ async fn malformed_input_is_rejected_and_crashes_no_node_even_on_log_replay() {
     }
 
     // Refused commands are in the log, too, and must not stop a node that replays them.
-    for node in 0..3 {
-        assert!(cluster.nodes[node].is_running());
-        cluster.nodes[node].kill();
-        cluster.nodes[node].start().await;
+    for node in &mut cluster.nodes {
+        assert!(node.is_running());
+        node.kill();
+        node.start().await;
     }
     let message = cluster.client.publish(cluster.url(1), "orders", json!("fine")).await;
     cluster.wait_until_replicated("orders", &[message]).await;

@@ -71,7 +71,11 @@ async fn the_ticket_limit_evicts_from_the_largest_holder_but_the_revocation_limi
     let post = async |subject: &str, path: &str, body| {
         let (now, rights) = (jiff::Timestamp::now().as_second(), json!({ "subscribe": ["**"], "admin": true }));
         let claims = json!({ "sub": subject, "iat": now, "exp": now + 3600, "repl": rights });
-        let token = jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes()));
+        let token = jsonwebtoken::encode(
+            &Header::default(),
+            &claims,
+            &EncodingKey::from_secret(SECRET.as_bytes()).expect("a key"),
+        );
         let request = client.request(Method::POST, &format!("{url}{path}")).bearer_auth(token.expect("signed"));
         client.send(request.json::<serde_json::Value>(&body)).await
     };

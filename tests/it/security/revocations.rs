@@ -44,7 +44,8 @@ fn sign(secret: &str, mut claims: Value) -> String {
     let members = claims.as_object_mut().expect("an object");
     members.entry("iat").or_insert(now.into());
     members.entry("exp").or_insert((now + 600).into());
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(secret.as_bytes())).expect("signed")
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(secret.as_bytes()).expect("a key"))
+        .expect("signed")
 }
 
 /// Ada's token for both APIs.

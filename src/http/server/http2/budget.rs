@@ -70,7 +70,7 @@ impl Pool {
     fn take(&self, bytes: usize, permitted: Permitted) -> bool {
         let limit = if permitted == Permitted::Nothing { self.bytes_max / 4 * 3 } else { self.bytes_max };
         let add = |taken| Some(taken + bytes).filter(|taken| *taken <= limit);
-        self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 }
 

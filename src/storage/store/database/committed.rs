@@ -31,7 +31,7 @@ impl CommittedContents {
         let rows = self.rows.iter().map(|(key, value)| (key.as_slice(), &**value)).collect();
         let manifest = self.manifest.iter().map(|(number, record)| (*number, &**record)).collect();
         let encoded =
-            postcard::to_stdvec::<BackupCopyLayout<'_>>(&(self.commits, rows, manifest)).expect("a vector can grow");
+            postcard::to_vec::<BackupCopyLayout<'_>>(&(self.commits, rows, manifest)).expect("a vector can grow");
 
         let path = dir.join(BACKUP_COPY_FILE);
         let temp = temp_path(&path);

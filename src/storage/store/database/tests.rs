@@ -52,7 +52,7 @@ fn sled_keeps_everything_in_the_one_file_that_is_synced() {
 fn refusal(change: impl FnOnce(&sled::Db)) -> StoreError {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut database = create(dir.path());
-    commit(&mut database, [b'a', b'b', b'c'].map(|key| (vec![key], Some(vec![key; 10_000]))));
+    commit(&mut database, b"abc".map(|key| (vec![key], Some(vec![key; 10_000]))));
     change(&database.sled.db);
     database.sled.sync_all().expect("syncs");
     drop(database);
@@ -108,7 +108,7 @@ fn a_database_with_an_unknown_format_version_is_refused() {
 
 #[test]
 fn fuzz_copies_of_databases() {
-    let copy = postcard::to_stdvec(&(3_u64, vec![(vec![1_u8], vec![2_u8; 9])], vec![(7_u64, vec![0_u8; 12])]));
+    let copy = postcard::to_vec(&(3_u64, vec![(vec![1_u8], vec![2_u8; 9])], vec![(7_u64, vec![0_u8; 12])]));
     let copy = copy.expect("encodes");
     assert!(CommittedContents::decode(&copy).is_some());
     Target::new("copies of databases", vec![copy]).run(|input| drop(CommittedContents::decode(input)));

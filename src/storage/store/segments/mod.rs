@@ -167,7 +167,7 @@ impl SegmentUsage {
         }
 
         let manifest_record = ManifestRecord { table: self.segment.table, dead_rows_bitmap: &self.dead_rows_bitmap };
-        let mut manifest_record = postcard::to_stdvec(&manifest_record).expect("a vector can grow");
+        let mut manifest_record = postcard::to_vec(&manifest_record).expect("a vector can grow");
         if self.segment.is_metadata() {
             manifest_record.push(1);
         }

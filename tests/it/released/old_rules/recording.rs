@@ -128,6 +128,10 @@ fn token_with_all_rights() -> String {
     let now = Timestamp::now().as_second();
     let rights = json!({ "publish": ["**"], "subscribe": ["**"], "manage": ["**"], "service": true, "admin": true });
     let claims = json!({ "iat": now, "exp": now + 3600, "repl": rights });
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(TOKEN_SECRET.as_bytes()))
-        .expect("signed")
+    jsonwebtoken::encode(
+        &Header::default(),
+        &claims,
+        &EncodingKey::from_secret(TOKEN_SECRET.as_bytes()).expect("a key"),
+    )
+    .expect("signed")
 }

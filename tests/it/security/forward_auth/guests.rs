@@ -230,7 +230,7 @@ async fn deferred_auth_checks_do_not_keep_a_disconnected_user_present_while_the_
 
     drop(member);
     let guests_take_turns = async {
-        for wave in 1.. {
+        for wave in 1..=usize::MAX {
             give_a_guest_a_turn(wave).await;
         }
     };

@@ -38,7 +38,8 @@ impl KeyFile {
 /// Signs a Mercure 0.x token that has all rights.
 pub(crate) fn token() -> String {
     let claims = json!({ "mercure": { "publish": ["*"], "subscribe": ["*"] } });
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes())).expect("signed")
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes()).expect("a key"))
+        .expect("signed")
 }
 
 /// Builds a publish request, for the caller to send.
