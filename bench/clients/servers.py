@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.request import urlopen
 
 import nats
@@ -18,8 +18,6 @@ from repl_broker import Client
 from bench import HERE, Bench, Figures, Side, Worker, cpu_us, expect
 
 START_SECONDS_MAX = 30
-
-T = TypeVar("T")
 
 
 class Node:
@@ -66,7 +64,7 @@ class Nats:
         self.monitor = f"http://127.0.0.1:{monitor_port}"
         until(lambda: get_json(f"{self.monitor}/healthz?js-server-only=true"))
 
-    def add_stream(self, replicas: int = 1, subjects: int = 0) -> "Nats":
+    def add_stream(self, replicas: int = 1, subjects: int = 0) -> Nats:
         """Creates a stream in files for the subjects `user.>`, and stores a message in each of so many subjects."""
 
         async def add() -> None:
@@ -130,7 +128,7 @@ def get_json(url: str) -> dict[str, Any]:
         return json.load(response)
 
 
-def until(attempt: Callable[[], T]) -> T:
+def until[T](attempt: Callable[[], T]) -> T:
     """Repeats `attempt` until it raises no exception."""
     deadline = time.monotonic() + START_SECONDS_MAX
     while True:

@@ -300,7 +300,7 @@ def _is_gemini_candidate(candidate: dict[str, Any]) -> bool:
 def _parse_object(data: str) -> dict[str, Any]:
     try:
         members = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return members if isinstance(members, dict) else {}
 

@@ -129,7 +129,7 @@ class Backlog:
         with self._lock:
             self._replace_entries(parts + list(self._entries)[1:])
 
-    def copy(self) -> "Backlog":
+    def copy(self) -> Backlog:
         """Copies a closed backlog, so that a new writer can publish the rest after the pipe was interrupted."""
         copy = Backlog(self._codec, append=False)
         with self._lock:

@@ -6,13 +6,13 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ._backoff import backoff
 from ._errors import UnavailableError
 from ._io import IO
 
-TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
+type TokenSource = str | Callable[[], str | Awaitable[str]] | None
 
 # Any word of printable ASCII that doesn't begin like HTML or JSON. With `--auth-url`, a token needn't be a JWT.
 TOKEN = re.compile(r'(?![<{\["])[!-~]*')

@@ -6,11 +6,9 @@ counts the connection as busy forever. So each operation runs in its own task, a
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
-
-T = TypeVar("T")
 
 
 class Step:
@@ -21,7 +19,7 @@ class Step:
         self._shield_scope = anyio.CancelScope()
         self._connection: Any = None
 
-    async def run(self, work: Callable[[], Awaitable[T]], undo: Callable[[T], Awaitable[None]] | None = None) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]], undo: Callable[[T], Awaitable[None]] | None = None) -> T:
         """Runs `work`. If it succeeds although the caller was cancelled, `undo` releases its result."""
         task = start_task(lambda: self._run(work))
         try:
@@ -50,14 +48,14 @@ class Step:
             with anyio.CancelScope(shield=True):
                 await self._connection.aclose()
 
-    async def _run(self, work: Callable[[], Awaitable[T]]) -> list[T]:
+    async def _run[T](self, work: Callable[[], Awaitable[T]]) -> list[T]:
         """Returns a list that holds the result, or an empty list if the scope was cancelled."""
         with self._cancel_scope, self._shield_scope:
             return [await work()]
         return []
 
 
-def start_task(work: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
+def start_task[T](work: Callable[[], Awaitable[T]]) -> asyncio.Task[T]:
     """Like `create_task`, but doesn't warn "coroutine was never awaited" if the loop is closed before the task runs."""
 
     async def run() -> T:

@@ -127,7 +127,7 @@ class Client:
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
-    ) -> Generator[Event, None, None]:
+    ) -> Generator[Event]:
         """Yields the events of the given topics. If a node fails, the subscription resumes automatically.
 
         By default, the subscription gets the messages that are published after this call, even if your loop begins
@@ -181,7 +181,7 @@ class Client:
 
     def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
-    ) -> Response[Generator[bytes, None, None]]:
+    ) -> Response[Generator[bytes]]:
         """Reads a topic as Server-Sent Events whose data is just the message value, for a route to return.
 
         The body fails over to other nodes. It ends without an error only after the topic's final message. Otherwise its
@@ -319,7 +319,7 @@ class AsyncClient:
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
-    ) -> AsyncGenerator[Event, None]:
+    ) -> AsyncGenerator[Event]:
         """The async version of `Client.subscribe`."""
         return Subscription(self._session, listed(*topics), listed(match), after, tail).events()
 
@@ -335,7 +335,7 @@ class AsyncClient:
 
     async def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
-    ) -> Response[AsyncGenerator[bytes, None]]:
+    ) -> Response[AsyncGenerator[bytes]]:
         """The async version of `Client.response`."""
         return await respond(self._session, topic, after, patience)
 

@@ -2,16 +2,14 @@
 
 import socket
 from contextlib import suppress
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 from weakref import WeakValueDictionary
 
 import httpx
 
 from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_pools, uses_http2
 
-Http = TypeVar("Http", httpx.Client, httpx.AsyncClient)
-
-Use: TypeAlias = Literal["request", "stream"]
+type Use = Literal["request", "stream"]
 """What a connection is needed for: a request with a prompt response, or an event stream."""
 
 
@@ -30,7 +28,7 @@ class Connections:
         self._private_pools: dict[Pool, Pool] = {}
         """Maps a pool of the httpx client to the separate pool that `isolate` uses instead."""
 
-    def isolate(self, http: Http, use: Use) -> Http:
+    def isolate[Http: (httpx.Client, httpx.AsyncClient)](self, http: Http, use: Use) -> Http:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
 
         httpcore can't interrupt a read of one HTTP/2 stream, so aborting a request means closing its connection. On a
@@ -54,7 +52,7 @@ class Connections:
     def streams(self) -> list[Any]:
         return [stream for reference in self._streams.valuerefs() if (stream := reference())]
 
-    def detach(self, http: Http, sender: int) -> list[Any]:
+    def detach[Http: (httpx.Client, httpx.AsyncClient)](self, http: Http, sender: int) -> list[Any]:
         """Takes this client's connections out of their pools, and returns the streams for the caller to close."""
         streams = self.streams()
         pools = [pool for _, _, pool in find_pools(http)] + self.private_pools()

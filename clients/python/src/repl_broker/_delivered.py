@@ -14,7 +14,7 @@ class Position(NamedTuple):
     id: str
     created_at: datetime
 
-    def covers(self, other: "Position") -> bool:
+    def covers(self, other: Position) -> bool:
         # Compare the timestamps too, since a node whose disk was rolled back reuses old cursors for new messages.
         return is_at_or_before(other.id, self.id) and other.created_at <= self.created_at
 
@@ -31,7 +31,7 @@ class Delivered:
     def __init__(self, positions: Iterable[Position] = ()) -> None:
         self._positions = set(positions)
 
-    def copy(self) -> "Delivered":
+    def copy(self) -> Delivered:
         return Delivered(self._positions)
 
     def covers(self, message: Message) -> bool:

@@ -115,5 +115,5 @@ def _retry_after(response: httpx.Response) -> float:
     value = response.headers.get("Retry-After", "")
     try:
         return float(value) if value.isdecimal() else max(0, parsedate_to_datetime(value).timestamp() - time.time())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

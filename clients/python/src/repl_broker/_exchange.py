@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import httpx
 
@@ -25,9 +25,8 @@ URL_BYTES_MAX = 64 * 1024
 # A shorter token is not redacted from errors: it is no real secret, and could match an ordinary word.
 SECRET_CHARS_MIN = 16
 
-T = TypeVar("T")
 
-Reader: TypeAlias = Callable[[Any], T]
+type Reader[T] = Callable[[Any], T]
 """Converts the JSON of a successful response. It raises if the JSON lacks the fields that the broker sends."""
 
 
@@ -66,7 +65,7 @@ class Exchange:
     patience: Patience
     timeout: httpx.Timeout
 
-    async def fetch(self, request: Request, read: Reader[T]) -> T:
+    async def fetch[T](self, request: Request, read: Reader[T]) -> T:
         """Sends a request, and converts its JSON response with `read`. For a 204, `read` gets `None`."""
         response = await self._send(request, "request")
         text = await self._read_object(response, SUCCESS_BYTES_MAX)

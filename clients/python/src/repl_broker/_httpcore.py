@@ -3,7 +3,7 @@
 import copy
 from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import httpcore
 import httpx
@@ -17,10 +17,9 @@ POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
 # The error code for a stream that is no longer needed (RFC 9113, section 7).
 HTTP2_CANCEL = 0x8
 
-T = TypeVar("T")
 
-Pool: TypeAlias = httpcore.ConnectionPool | httpcore.AsyncConnectionPool
-Transport: TypeAlias = httpx.BaseTransport | httpx.AsyncBaseTransport
+Pool = httpcore.ConnectionPool | httpcore.AsyncConnectionPool
+Transport = httpx.BaseTransport | httpx.AsyncBaseTransport
 
 
 def find_pools(owner: object) -> Iterator[tuple[object, str, Pool]]:
@@ -39,7 +38,7 @@ def uses_http2(owner: object) -> bool:
     return any(pool._http2 for _, _, pool in find_pools(owner))
 
 
-def replace_pools(owner: T, replace: Callable[[Pool], Pool], wanted: Callable[[object], bool] = bool) -> T:
+def replace_pools[T](owner: T, replace: Callable[[Pool], Pool], wanted: Callable[[object], bool] = bool) -> T:
     """A shallow copy of a client or a transport, with other pools. Those that are not `wanted` stay as they are."""
     if not wanted(owner):
         return owner

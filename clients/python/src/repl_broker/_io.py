@@ -14,7 +14,7 @@ import traceback
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
-from typing import Any, Protocol, TypeAlias, TypeVar, cast
+from typing import Any, Protocol, cast
 
 import httpx
 
@@ -28,10 +28,9 @@ from ._pools import LoopPools, ProcessPools
 # How often a thread that waits to retry checks whether the client is closed, in seconds.
 CLOSE_CHECK_INTERVAL = 0.05
 
-T = TypeVar("T")
 
-Work: TypeAlias = Callable[[], Coroutine[object, None, None]]
-Undo: TypeAlias = Callable[[T], Awaitable[None]]
+type Work = Callable[[], Coroutine[object, None, None]]
+type Undo[T] = Callable[[T], Awaitable[None]]
 
 
 class Signal(Protocol):
@@ -85,7 +84,7 @@ class IO(Protocol):
 
     def start(self, work: Work) -> Background: ...
 
-    async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
+    async def within[T](self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
         """Awaits `work`. Raises `TimeoutError` after `seconds`, or the error `closed` as soon as the client is closed.
 
         httpx can limit each step of a request, but not the total time. If `work` still succeeds after the caller has
@@ -146,7 +145,7 @@ class AsyncIO:
     def start(self, work: Work) -> Background:
         return BackgroundTask(work)
 
-    async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
+    async def within[T](self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
         loop = asyncio.get_running_loop()
         timeout = asyncio.timeout(None if seconds == math.inf else seconds)
 
@@ -286,7 +285,7 @@ class BlockingIO:
     def start(self, work: Work) -> Background:
         return BackgroundThread(work)
 
-    async def within(self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
+    async def within[T](self, seconds: float, work: Awaitable[T], undo: Undo[T] | None = None) -> T:
         # The work normally runs in a helper thread, so that this thread can stop waiting at the timeout. It runs
         # directly if there is no timeout, if Python is exiting and can't start threads, or if a helper would deadlock.
         is_unlimited = seconds > threading.TIMEOUT_MAX
@@ -349,7 +348,7 @@ class BackgroundThread:
         pass
 
 
-def run(work: Awaitable[T]) -> T:
+def run[T](work: Awaitable[T]) -> T:
     """Completes a coroutine that never suspends."""
     try:
         next(work.__await__())
@@ -358,7 +357,7 @@ def run(work: Awaitable[T]) -> T:
     raise RuntimeError("a blocking client can't wait for asyncio: use AsyncClient")
 
 
-def as_blocking(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+def as_blocking[T](items: AsyncGenerator[T]) -> Generator[T]:
     """Iterates over a generator that never suspends."""
     try:
         while True:
@@ -369,7 +368,7 @@ def as_blocking(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
         run(items.aclose())
 
 
-async def as_async(items: Iterable[T]) -> AsyncGenerator[T, None]:
+async def as_async[T](items: Iterable[T]) -> AsyncGenerator[T]:
     """Wraps a blocking iterable in an async generator, which closes the iterable when it ends."""
     try:
         for item in items:

@@ -8,12 +8,12 @@ from dataclasses import fields, is_dataclass
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Protocol, TypeAlias, TypeGuard, cast
+from typing import Any, Protocol, TypeGuard, cast
 from uuid import UUID
 
 from ._messages import NewMessage
 
-Encoder: TypeAlias = Callable[[Any], object] | type[json.JSONEncoder]
+type Encoder = Callable[[Any], object] | type[json.JSONEncoder]
 """Converts an object that JSON doesn't support into one that it does, or raises `TypeError`."""
 
 SAME_KEYS = "two keys of a dict would be the same in JSON, as 1 and '1' are: rename one"

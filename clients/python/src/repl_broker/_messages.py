@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,5 +88,5 @@ class Ready:
     id: str
 
 
-Event: TypeAlias = Message | Gap | Deleted | Ended | Ready
+Event = Message | Gap | Deleted | Ended | Ready
 """The `id` of every event is a cursor: a subscription can start `after` it, on any node."""

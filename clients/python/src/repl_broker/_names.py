@@ -1,9 +1,8 @@
 """Arguments that take either one string or several."""
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
-Names: TypeAlias = str | Iterable[str]
+type Names = str | Iterable[str]
 """A topic name, pattern or URL, or several of them."""
 
 

@@ -7,7 +7,7 @@ concurrently, so that a piece is sent even while the source is blocked on the ne
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from ._backlog import Backlog, Entry
 from ._errors import RefusedError, ReplError, is_from_broker
@@ -56,7 +56,7 @@ class PipeResult:
     """
 
 
-Outcome: TypeAlias = PipeResult | Exception
+type Outcome = PipeResult | Exception
 
 
 async def pipe(

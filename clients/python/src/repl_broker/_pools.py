@@ -5,7 +5,7 @@ import functools
 import os
 import ssl
 from collections.abc import AsyncGenerator, Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import httpx
 
@@ -22,8 +22,6 @@ LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=IDLE_CONNE
 
 # Requests to localhost bypass the proxy in `http_proxy` and similar variables, which would see their tokens.
 DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
-
-T = TypeVar("T")
 
 
 class ProcessPools:
@@ -79,7 +77,7 @@ class ProcessPools:
 class LoopPool(NamedTuple):
     http: httpx.AsyncClient
     connections: Connections
-    finalizer: AsyncGenerator[None, None]
+    finalizer: AsyncGenerator[None]
     """A suspended generator that closes the connections when it is closed itself.
 
     An event loop has no shutdown hook, but it closes async generators at shutdown and when they are garbage-collected.
@@ -155,7 +153,7 @@ class LoopPools:
 
     async def _close_with_loop(
         self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: Connections
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         try:
             yield
         finally:
@@ -170,7 +168,7 @@ def needs_tls(urls: Iterable[str]) -> bool:
     return not all(url.startswith("http://") for url in urls)
 
 
-def _checked(http: T) -> T:
+def _checked[T](http: T) -> T:
     """Rejects a client of httpx2, whose requests, timeouts and errors have other classes than those of httpx."""
     is_httpx2 = any(kind.__module__.partition(".")[0] == "httpx2" for kind in type(http).__mro__)
     # After `httpx2.alias_httpx()`, the two packages are the same.
@@ -179,7 +177,7 @@ def _checked(http: T) -> T:
     return http
 
 
-def _default_source(kind: Callable[..., T], *, needs_tls: bool) -> Callable[[], T]:
+def _default_source[T](kind: Callable[..., T], *, needs_tls: bool) -> Callable[[], T]:
     # Loading certificates is slow. So a client loads them once, however many event loops it serves, and only if it
     # needs them.
     context = httpx.create_ssl_context() if needs_tls else _context_without_certificates()

@@ -4,7 +4,7 @@ import math
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from ._errors import UnavailableError
@@ -29,8 +29,6 @@ MANY_TOPICS = "/messages"
 
 NDJSON = {"Content-Type": "application/x-ndjson"}
 
-T = TypeVar("T")
-
 
 @dataclass(eq=False, slots=True)
 class Line:
@@ -49,7 +47,7 @@ class Line:
 
 
 @dataclass(eq=False, slots=True)
-class Batch(Generic[T]):
+class Batch[T]:
     """Messages that are stored together or not at all."""
 
     topic: str | None
@@ -111,7 +109,7 @@ class Batcher:
         self._bytes_max = BATCH_BYTES_MAX
         self._taken_bytes = 0
 
-    def take(self, waiting: Iterable[tuple[T, Sequence[Line], bool]]) -> list[T]:
+    def take[T](self, waiting: Iterable[tuple[T, Sequence[Line], bool]]) -> list[T]:
         """Returns the first items that fit in one batch. `waiting` yields `(item, its lines, must be sent alone)`."""
         batch: list[T] = []
         count = size = 0
@@ -144,7 +142,7 @@ class Batcher:
             self._bytes_max = min(2 * max(self._bytes_max, self._taken_bytes), BATCH_BYTES_MAX)
 
 
-async def post(session: Session, batch: Batch[T], patience: Patience) -> list[Acknowledgement]:
+async def post[T](session: Session, batch: Batch[T], patience: Patience) -> list[Acknowledgement]:
     """Publishes a batch, with retries."""
     attempts = Attempts(session)
     while True:
@@ -153,7 +151,7 @@ async def post(session: Session, batch: Batch[T], patience: Patience) -> list[Ac
             return acknowledgements
 
 
-async def post_once(
+async def post_once[T](
     session: Session, attempts: Attempts, batch: Batch[T], patience: Patience
 ) -> list[Acknowledgement] | None:
     """Makes one attempt on the batch's own route, and returns `None` if another one may help."""
@@ -175,7 +173,7 @@ async def post_once(
             batch.note_no_effect()
 
 
-def acknowledgements_of(session: Session, batch: Batch[T], body: Mapping[str, Any]) -> list[Acknowledgement]:
+def acknowledgements_of[T](session: Session, batch: Batch[T], body: Mapping[str, Any]) -> list[Acknowledgement]:
     """Reads the response to a batch, and records its cursor in the session."""
     acknowledgements = [Acknowledgement(each["id"], each["seq"], each["repeated"]) for each in body["messages"]]
     if len(acknowledgements) != len(batch.lines):

@@ -13,7 +13,6 @@ import threading
 from collections.abc import Collection, Iterable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from ._errors import ReplError, broker_refusal
 from ._io import Signal
@@ -28,11 +27,11 @@ from ._sharing import Sharing
 # How often a queued call checks whether the first call of its queue is stuck, in seconds.
 WATCH_INTERVAL = 1.0
 
-Outcome: TypeAlias = list[Acknowledgement] | Exception
+type Outcome = list[Acknowledgement] | Exception
 
 # The call that this thread or task is sending. A nested publish, as from a logging handler, must bypass the queue,
 # because it would otherwise wait for its own caller.
-_sending: ContextVar["Call | None"] = ContextVar("sending", default=None)
+_sending: ContextVar[Call | None] = ContextVar("sending", default=None)
 
 
 @dataclass(eq=False, slots=True)
@@ -48,7 +47,7 @@ class Call:
     signal: Signal
     turn: tuple[int, int] = (0, 0)
     """The call's sort key in its queue: its round (see `_enqueue`), and then a number that grows with each call."""
-    queue: "Queue | None" = None
+    queue: Queue | None = None
     is_sending: bool = False
     has_yielded: bool = False
     """Whether the call has let calls for other topics overtake it: see `_yield_turn`."""

@@ -47,7 +47,7 @@ class Relay:
         self._outage: Patience | None = None
         self._format = format
 
-    async def texts(self) -> AsyncGenerator[str, None]:
+    async def texts(self) -> AsyncGenerator[str]:
         """Yields events, heartbeats and the comment that ends them. Raises a `ReplError` if they are incomplete."""
         if self._cursor and not CURSOR.fullmatch(self._cursor):
             raise problem(400, "invalid-cursor", "Invalid cursor", detail="The id of the last event is invalid.")
@@ -71,7 +71,7 @@ class Relay:
                 raise
         yield self._format.end()
 
-    async def _read_connection(self) -> AsyncGenerator[str, None]:
+    async def _read_connection(self) -> AsyncGenerator[str]:
         """Yields the text for each chunk of one connection. Raises unless it has reached the topic's end."""
         io = self._session.io
         stream = Request("GET", f"{self._path}/sse", {"format": "raw", "after": self._cursor or "earliest"})

@@ -1,7 +1,6 @@
 """Sends idempotent JSON requests, with retries and failover."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 from urllib.parse import quote
 
 from ._errors import RefusedError
@@ -10,10 +9,8 @@ from ._json import compact
 from ._patience import Patience
 from ._session import Attempts, Session
 
-T = TypeVar("T")
 
-
-async def request(
+async def request[T](
     session: Session,
     method: str,
     path: str,

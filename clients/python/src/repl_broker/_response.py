@@ -3,7 +3,6 @@
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from ._errors import RefusedError, ReplError
 from ._format import INTERRUPTED, Format
@@ -15,22 +14,18 @@ from ._session import Session, log
 # The headers that a node sends. They keep nginx and compression middleware from buffering the response.
 HEADERS = {"Content-Type": "text/event-stream", "Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 
-Body_co = TypeVar("Body_co", covariant=True)
-
 
 @dataclass(frozen=True, slots=True)
-class Response(Generic[Body_co]):
+class Response[Body]:
     """The result of `Client.response`: the arguments for a web framework's streaming response."""
 
-    body: Body_co
+    body: Body
     """A generator of bytes. Closing or cancelling it frees its connection to the broker."""
     status: int
     headers: dict[str, str]
 
 
-async def respond(
-    session: Session, topic: str, after: str | None, patience: float
-) -> Response[AsyncGenerator[bytes, None]]:
+async def respond(session: Session, topic: str, after: str | None, patience: float) -> Response[AsyncGenerator[bytes]]:
     """Waits until the stream is open, since the status depends on that."""
     format = Format(is_resumed=bool(after))
     texts = Relay(session, topic, after, patience, format).texts()
@@ -42,9 +37,7 @@ async def respond(
     return Response(_body(topic, first, texts, format), 200, dict(HEADERS))
 
 
-async def _body(
-    topic: str, first: str, texts: AsyncGenerator[str, None], format: Format
-) -> AsyncGenerator[bytes, None]:
+async def _body(topic: str, first: str, texts: AsyncGenerator[str], format: Format) -> AsyncGenerator[bytes]:
     async with aclosing(texts):
         yield first.encode()
         try:

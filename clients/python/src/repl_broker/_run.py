@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from math import inf
-from typing import TypeVar
 
 from ._backlog import Backlog
 from ._errors import RefusedError, ReplError
@@ -32,8 +31,6 @@ HEARTBEATS_PER_IDLE_TIME = 4
 # The seconds between heartbeats if the topic's settings can't be read.
 HEARTBEAT_INTERVAL_DEFAULT = 10.0
 
-T = TypeVar("T")
-
 
 class RunTasks:
     """The tasks of a client's runs, which outlive the requests that have started them."""
@@ -41,7 +38,7 @@ class RunTasks:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[object]] = set()
 
-    def start(self, work: Coroutine[object, None, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[object, None, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -83,7 +80,7 @@ class Run:
 
     async def response(
         self, *, after: str | None = None, patience: float = PATIENCE
-    ) -> Response[AsyncGenerator[bytes, None]]:
+    ) -> Response[AsyncGenerator[bytes]]:
         """Reads the run, like `AsyncClient.response`. Reading never starts a run."""
         return await respond(self._session, self.topic, after, patience)
 

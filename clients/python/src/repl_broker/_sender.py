@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import nullcontext
-from typing import Generic, TypeAlias, TypeVar
 
 from ._errors import RefusedError
 from ._messages import Acknowledgement
@@ -13,13 +12,11 @@ from ._session import Attempts, Session
 from ._shared_request import Miss, SharedRequest
 from ._sharing import Sharing
 
-T = TypeVar("T")
-
-Stored: TypeAlias = list[Acknowledgement] | None
+type Stored = list[Acknowledgement] | None
 """The acknowledgements of a batch, or `None` if another attempt must follow."""
 
 
-class Sender(Generic[T]):
+class Sender[T]:
     """The batch size and the retry state of one queue. Only a batch's first attempt may share a request."""
 
     def __init__(self, session: Session, sharing: Sharing) -> None:

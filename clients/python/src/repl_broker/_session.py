@@ -7,7 +7,6 @@ import random
 import time
 from collections.abc import Iterable, Mapping
 from types import TracebackType
-from typing import TypeVar
 
 import httpx
 
@@ -35,7 +34,6 @@ PROBE = Request("GET", "/cursor", headers={"Cache-Control": "no-cache"})
 # After these temporary failures, nothing has been stored. `no-way` means that the `token` function has failed.
 CODES_WITHOUT_EFFECT = ("no-way", "publish-rate")
 
-T = TypeVar("T")
 
 log = logging.getLogger("repl_broker")
 
@@ -162,7 +160,7 @@ class Attempts:
         """Creates an error whose message names the node of this attempt."""
         return UnavailableError(code, f"{host_of(self._url)}: {detail}", retry_after=retry_after)
 
-    async def request(self, request: Request, patience: Patience, read: Reader[T]) -> T:
+    async def request[T](self, request: Request, patience: Patience, read: Reader[T]) -> T:
         """Makes one attempt, and converts its JSON response with `read`. For a 204, `read` gets `None`."""
         session = self._session
         await self._prepare(request, patience)
@@ -205,7 +203,7 @@ class Attempts:
         except UnavailableError as failure:
             if not is_from_broker(failure.problem):
                 return False
-        except (httpx.RequestError, TimeoutError):
+        except httpx.RequestError, TimeoutError:
             return False
 
         self._session.has_met_broker = True

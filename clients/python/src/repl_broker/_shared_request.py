@@ -4,7 +4,7 @@ import copy
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from typing import Any
 
 import httpx
 
@@ -36,7 +36,7 @@ class Miss:
     """Whether a success on the topic's own route shows that shared requests don't work."""
 
 
-Result: TypeAlias = list[Acknowledgement] | Miss
+type Result = list[Acknowledgement] | Miss
 
 
 class SharedRequest:

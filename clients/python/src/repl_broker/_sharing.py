@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._io import Background, Signal
 from ._patience import Patience, Stopwatch
@@ -29,11 +29,9 @@ WAIT_MAX = 86_400.0
 
 NOT_SENT = Miss()
 
-T = TypeVar("T")
-
 
 @dataclass(eq=False, slots=True)
-class Share(Generic[T]):
+class Share[T]:
     """A member of a group."""
 
     take: Callable[[], Batch[T]]
@@ -43,7 +41,7 @@ class Share(Generic[T]):
     signal: Signal
     batch: Batch[T] | None = None
     """What `take` has returned, if the batch is in a shared request."""
-    flight: "Flight | None" = None
+    flight: Flight | None = None
     permits: Permits | None = None
     """Limits how many members of the group use their topics' own routes at a time."""
     result: Result | None = None
@@ -70,7 +68,7 @@ class Sharing:
         self._paused_at = self._paused_until = -math.inf
         self._reset()
 
-    async def send(self, take: Callable[[], Batch[T]], patience: Patience, linger: float) -> Share[T]:
+    async def send[T](self, take: Callable[[], Batch[T]], patience: Patience, linger: float) -> Share[T]:
         """Joins a group, and returns once the member has its result. A lone batch is not sent.
 
         Args:
@@ -107,7 +105,7 @@ class Sharing:
         self._lock = threading.RLock()
         self._groups: dict[object, list[Share[Any]]] = {}
 
-    def _join(self, key: object, share: Share[T]) -> bool:
+    def _join[T](self, key: object, share: Share[T]) -> bool:
         """Returns whether the member is the first of its group."""
         # After a fork, the open groups belong to the parent process.
         if self._process != os.getpid():
@@ -118,7 +116,7 @@ class Sharing:
             group.append(share)
             return len(group) == 1
 
-    async def _lead(self, key: object, share: Share[T], linger: float) -> None:
+    async def _lead[T](self, key: object, share: Share[T], linger: float) -> None:
         io = self._session.io
         loop = io.loop
         stopwatch = Stopwatch()
@@ -140,7 +138,7 @@ class Sharing:
             if io.loop is loop:
                 self._dispatch([each for each in group if each.result is None])
 
-    async def _wait(self, share: Share[T], linger: float) -> None:
+    async def _wait[T](self, share: Share[T], linger: float) -> None:
         while share.result is None:
             await share.signal.wait(max(share.seconds, linger))
             if share.result is None and (flight := share.flight):
@@ -149,7 +147,7 @@ class Sharing:
                     self.pause(flight.request)
                 await self._leave(share)
 
-    async def _leave(self, share: Share[T]) -> None:
+    async def _leave[T](self, share: Share[T]) -> None:
         """Cancels the member's request if nobody else waits for it."""
         if flight := share.flight:
             flight.waiting.discard(share)

@@ -12,7 +12,7 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from inspect import isawaitable
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from . import _sdk
 from ._answer import EventStream, refused_by_provider, source_failed
@@ -33,8 +33,6 @@ IS_BYTES = "the source yields bytes: pass the response itself, not `iter_bytes()
 NOT_ENCODED = "with `sse=True`, the source must yield strings or bytes"
 IS_ASYNC = "the source is async: use `AsyncClient.pipe`"
 IS_BLOCKING = "the source is blocking: use `Client.pipe`, or `AsyncOpenAI`, `AsyncAnthropic` or `httpx.AsyncClient`"
-
-T = TypeVar("T", bound=AsyncIterator[object])
 
 
 @runtime_checkable
@@ -107,7 +105,7 @@ class Reader:
 
         events.check_whole()
 
-    async def _tee_to_backlog(self, chunks: AsyncIterator[bytes], events: EventStream) -> AsyncGenerator[bytes, None]:
+    async def _tee_to_backlog(self, chunks: AsyncIterator[bytes], events: EventStream) -> AsyncGenerator[bytes]:
         async for chunk in chunks:
             await self._add(events.feed(chunk))
             yield chunk
@@ -194,7 +192,7 @@ class Reader:
             return self._close_on_exit(as_async(source))
         raise TypeError(IS_ASYNC if isinstance(source, AsyncIterable) else NOT_STREAMING)
 
-    def _close_on_exit(self, iterator: T) -> T:
+    def _close_on_exit[T: AsyncIterator[object]](self, iterator: T) -> T:
         if isinstance(iterator, AsyncGenerator):
             self._stack.push_async_callback(iterator.aclose)
         return iterator

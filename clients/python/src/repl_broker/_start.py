@@ -70,7 +70,7 @@ class Start:
         self._is_exact = False
 
     @classmethod
-    def now(cls, after: str | None, tail: int | None, acknowledged: str) -> "Start | None":
+    def now(cls, after: str | None, tail: int | None, acknowledged: str) -> Start | None:
         """Creates a start relative to this moment. Returns `None` if `after` needs no tracking, as with a cursor.
 
         `acknowledged` is the cursor of the client's newest acknowledged publish, which is known to precede this moment.

@@ -49,7 +49,7 @@ class Subscription:
         # The topics whose end was already delivered. The broker repeats `repl.end` on each connection.
         self._ended: set[str] = set()
 
-    async def events(self) -> AsyncGenerator[Event, None]:
+    async def events(self) -> AsyncGenerator[Event]:
         io = self._session.io
         attempts = self._attempts
 

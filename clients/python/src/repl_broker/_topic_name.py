@@ -1,10 +1,9 @@
 """Builds topic names that can safely contain any id. The TypeScript client builds the same names."""
 
 import re
-from typing import TypeAlias
 from uuid import UUID
 
-Id: TypeAlias = str | int | UUID
+Id = str | int | UUID
 """The id of a user, or of anything else in an application."""
 
 # The longest topic name that the broker accepts.
