@@ -47,7 +47,7 @@ for (const {path, arch, glibc, licences} of programs) {
 }
 
 const optionalDependencies = Object.fromEntries(programs.map(({arch}) => [`@repl-broker/cli-linux-${CPUS[arch]}`, version]))
-writeNpm('cli', {bin: {repl: 'launcher.cjs'}, main: 'index.cjs', engines: {node: '>=20'}, optionalDependencies}, {
+writeNpm('cli', {bin: {repl: 'launcher.cjs'}, main: 'index.cjs', engines: {node: '>=26'}, optionalDependencies}, {
   'launcher.cjs': {copy: join(SOURCES, 'launcher.cjs')},
   'index.cjs': {copy: join(SOURCES, 'index.cjs')},
   'build.txt': BUILD,

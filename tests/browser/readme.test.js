@@ -559,7 +559,7 @@ for (const [name, {run, readyText = 'node 3 is a voter'}] of Object.entries(EXAM
     const port = await freePorts(3)
     const page = await freePorts()
     const env = {...process.env, ...LONG_TIMEOUT_ENV, PROGRAM: REPL_BINARY, BROKER_PORT: String(port), PORT: String(page), TMPDIR: dir}
-    // From Node.js 22 on, npm would leave its compile cache in that folder.
+    // npm would leave its compile cache in that folder.
     env.NODE_DISABLE_COMPILE_CACHE = '1'
     const example = spawn('bash', ['-ec', run], {
       cwd: new URL(`examples/${name}`, ROOT),

@@ -6,7 +6,7 @@ import {commandsOf, signIn, WITH_OUTBOX, WITH_SERVER, withoutComposer} from './s
 import {KITS, withCopiedPackages} from './support/packages.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NODE_24_BIN, NO_NODE_24, NO_KITS, NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
+const {NO_KITS, NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
 
 /** Each framework for PHP, and the reason to skip it. */
 const PHP = {Laravel: NO_LARAVEL, Symfony: NO_SYMFONY}
@@ -50,10 +50,10 @@ test('the guide for React makes a live page, whose types are right', {skip: skip
 for (const name of WITH_SERVER) {
   const {start, create, server, write, serve} = commandsOf(name, 'serve')
 
-  test(`the guide for ${name} makes a live page, whose tokens keep companies apart`, {skip: skip || NO_KITS || NO_NODE_24, timeout}, async (t) => {
+  test(`the guide for ${name} makes a live page, whose tokens keep companies apart`, {skip: skip || NO_KITS, timeout}, async (t) => {
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
-    const url = await workspace.serve(`PATH=${NODE_24_BIN}:$PATH\n${withCopiedPackages(create, KITS)}${server}${write}${serve}`)
+    const url = await workspace.serve(`${withCopiedPackages(create, KITS)}${server}${write}${serve}`)
     const ada = await signIn(t, url, 'ada')
     await checkWindows(ada, () => restart(workspace, broker, start, ada), ' ada')
 

@@ -28,11 +28,11 @@ const STEPS = {
 }
 const PROXY_DIFFS = GUIDE.codeBlocks('Put a proxy in front', 'diff', ...Object.keys(PROXIES))
 
-const LACKS = ['BROWSER', 'PACKAGES', 'POSTGRES', 'PYTHON_313', 'SDKS'].map((name) => process.env[`NO_${name}`])
+const LACKS = ['BROWSER', 'PACKAGES', 'POSTGRES', 'PYTHON', 'SDKS'].map((name) => process.env[`NO_${name}`])
 const OPTIONS = {addresses: [], skip: [...LACKS, ...Object.keys(PROXIES).map(skipWithout)].find(Boolean) ?? false}
 
 /** With the client and its dependencies, which are pure Python. */
-const PYTHON = `python3() { PYTHONPATH=${PYTHON_CLIENT}:$(echo "$SDKS_VENV"/lib/*/site-packages) "$PYTHON_313" "$@"; }`
+const PYTHON = `python3() { PYTHONPATH=${PYTHON_CLIENT}:$(echo "$SDKS_VENV"/lib/*/site-packages) command python3 "$@"; }`
 
 testInOwnNetwork('the page on production leads from the first key to Chromium behind each proxy, and through a rollout', OPTIONS, async (t) => {
   const {terminal, application, insert} = await prepare(t)

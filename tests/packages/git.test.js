@@ -33,14 +33,12 @@ test('pip installs a Python client that receives a message', {skip: process.env.
   checkPythonClient(substitute(pip, {'/path/to/repl': clone}))
 })
 
-// The oldest httpcore can't be imported in the newest Python, so `make newest` tests it with Python 3.13.
-const {NEWEST, NO_PYTHON, NO_PYTHON_313, PYTHON_313} = process.env
-const noOldPython = NO_PYTHON || (NEWEST && NO_PYTHON_313)
+const {NEWEST, NO_PYTHON} = process.env
 
-test('the Python client works with the oldest dependencies that it declares', {skip: noOldPython}, () => {
+test('the Python client works with the oldest dependencies that it declares', {skip: NO_PYTHON}, () => {
   const declared = /^dependencies = (.*)/m.exec(read(ROOT, 'clients/python/pyproject.toml'))[1]
   const oldest = JSON.parse(declared).map((requirement) => requirement.replace(/>=([\d.]+).*/, '==$1'))
-  checkPythonClient(`PIP_CONSTRAINT= pip install ${clone}/clients/python ${oldest.join(' ')}`, undefined, NEWEST ? PYTHON_313 : 'python3')
+  checkPythonClient(`PIP_CONSTRAINT= pip install ${clone}/clients/python ${oldest.join(' ')}`)
 })
 
 /** Compiling takes minutes, so only `make cargo-install` and `make newest` do it. Otherwise the prebuilt program is installed. */

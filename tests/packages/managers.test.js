@@ -9,7 +9,7 @@ import {checkClient, newClone, newFolder, newProject, read, sh} from './support.
 const {pack, git} = Document.of('docs/install.md').codeBlocks('Install the client', 'sh', 'pack', 'git')
 
 // npm 12 and pnpm need a newer Node.js than the other tests.
-const {NEWEST, NODE_24_BIN, NO_NODE_24: skip} = process.env
+const {NEWEST} = process.env
 
 /** Each is one package, which bundles its dependencies or names their exact versions. `newest` is for `make newest`. */
 const NPM = [
@@ -28,7 +28,7 @@ const clone = newClone()
 const inClone = (commands) => substitute(commands, {'/path/to/repl': clone})
 
 for (const manager of NPM) {
-  test(`npm ${manager.newest} installs the client, and again from the lock file`, {skip}, async (t) => {
+  test(`npm ${manager.newest} installs the client, and again from the lock file`, async (t) => {
     const env = install(t, manager)
     const withGit = manager.newest === '10' ? git.replace(/^npm config .*\n/, '') : git
 
@@ -47,7 +47,7 @@ for (const manager of NPM) {
   })
 }
 
-test('other package managers install the client, update it, and install it again from the lock file', {skip}, async (t) => {
+test('other package managers install the client, update it, and install it again from the lock file', async (t) => {
   const changed = newClone()
   sh(changed, 'echo "export const isUpdated = true" >>clients/ts/src/index.ts')
   const tarballs = newFolder()
@@ -76,7 +76,7 @@ function install(t, {name, version, newest = 'latest'}) {
   t.diagnostic(`${name} ${JSON.parse(read(folder, 'node_modules', name, 'package.json')).version}`)
 
   // With `CI`, Yarn and pnpm refuse to change a lock file.
-  return {PATH: `${join(folder, 'node_modules/.bin')}:${NODE_24_BIN}:${process.env.PATH}`, CI: '', npm_config_audit: 'false'}
+  return {PATH: `${join(folder, 'node_modules/.bin')}:${process.env.PATH}`, CI: '', npm_config_audit: 'false'}
 }
 
 /** A copy of the files that a project's repository would have. */

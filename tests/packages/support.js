@@ -129,9 +129,9 @@ export function checkClient(project, env = WITH_PROGRAM) {
  * @param {Record<string, string>} [env] The variables of the client's process.
  * @param {string} [python] The program that creates the environment.
  */
-export function checkPythonClient(install, env = WITH_PROGRAM, python = 'python3') {
+export function checkPythonClient(install, env = WITH_PROGRAM) {
   const project = newFolder()
-  sh(project, `'${python}' -m venv --without-pip venv; pip() { "$PIP" --python venv "$@"; }; ${install}`)
+  sh(project, `python3 -m venv --without-pip venv; pip() { "$PIP" --python venv "$@"; }; ${install}`)
   const licence = sh(project, 'cd venv/lib/*/site-packages; cat repl_broker/py.typed repl_broker-*/licenses/LICENSE')
   assert.equal(licence, read(ROOT, 'LICENSE'))
 

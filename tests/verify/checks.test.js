@@ -84,7 +84,7 @@ test('a step that fails stops those that need it, and is named last with its tar
 })
 
 const SKIPS = {
-  'a suite without Node.js': ['PATH=/nowhere needs_node; exit 1', 'first.sh: needs Node.js 20 or newer'],
+  'a suite without Node.js': ['PATH=/nowhere needs_node; exit 1', 'first.sh: needs Node.js 26 or newer'],
   'a test of node:test': ['node_test a.test.mjs', 'it rains: no clouds'],
   'a test that cargo ignores': ['echo "test a::b ... ignored, too slow"', 'a::b: ignored, too slow'],
 }
@@ -358,7 +358,7 @@ test("the setup for CI includes the linters, Debian's packages and the packages 
   const packages = [...folders, ...inBothLanguages, ...inBothLanguages].map((folder) => `the packages of ${folder}`)
 
   const {skips} = attemptsOfSetup(t, [], {CORE_ONLY: '1'})
-  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'Node.js 26', 'Python 3.13', 'h2spec'].sort())
+  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'h2spec'].sort())
 })
 
 function releasedSuitePasses(t, files, status) {

@@ -4,12 +4,9 @@
 
 ROOT=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$ROOT/target}")
-NODE_MIN=20
-PYTHON_MIN=3.11
+NODE_MIN=26
+PYTHON_MIN=3.15
 DOTNET_PREFIX=$TARGET/dotnet
-PYTHON_313_PREFIX=$TARGET/python
-NODE_24_PREFIX=$TARGET/node
-NODE_26_PREFIX=$TARGET/node-26
 PIP=$TARGET/venv/pip/bin/pip
 GECKODRIVER_PREFIX=$TARGET/geckodriver
 DOCKER_PREFIX=$TARGET/docker
@@ -76,22 +73,6 @@ has_python() { python3 -c "import ensurepip, sys; sys.exit(sys.version_info < ($
 has_dotnet() {
   [ ! -d "$DOTNET_PREFIX/lib/dotnet" ] || export DOTNET_ROOT=$DOTNET_PREFIX/lib/dotnet PATH=$DOTNET_PREFIX/lib/dotnet:$PATH
   dotnet --list-sdks 2>/dev/null | grep -q '^[1-9][0-9]\.'
-}
-
-# Also sets PYTHON_313 to the one that `setup` has installed, or else to that on the PATH.
-has_python_313() {
-  PYTHON_313=$(PATH=$PYTHON_313_PREFIX/bin:$PATH command -v python3.13) && export PYTHON_313 && "$PYTHON_313" --version &>/dev/null
-}
-
-# Also sets NODE_24_BIN to the folder of the one that `setup` has installed, or else of that on the PATH.
-has_node_24() {
-  NODE_24_BIN=$(dirname "$(PATH=$NODE_24_PREFIX/bin:$PATH command -v node)") && export NODE_24_BIN &&
-    PATH=$NODE_24_BIN NODE_MIN=24 has_node
-}
-
-# Also sets NODE_26 to the one that `setup` has installed, or else to that on the PATH.
-has_node_26() {
-  NODE_26=$(PATH=$NODE_26_PREFIX/bin:$PATH command -v node) && export NODE_26 && PATH=${NODE_26%/*} NODE_MIN=26 has_node
 }
 
 # Also sets FIREFOX, and sets GECKODRIVER to the one that `setup` has installed, or else to that on the PATH.

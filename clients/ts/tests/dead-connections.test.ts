@@ -17,7 +17,7 @@ const RECOVERED = {hasTimedOut: true, failuresAfterTimeout: 0}
 /** The variants that wait for a message. A node serves at most one of them, or it could get that of another too early. */
 const READERS = ['stream', 'resumingFetch', 'denoClient']
 
-test.for(['Node.js', 'Node.js 26', 'Deno', 'Bun'] as const)(
+test.for(['Node.js', 'Deno', 'Bun'] as const)(
   'in %s, publishes and streams try no further dead connection after a timeout',
   async (runtime, {skip}) => {
     const recover = await prepare(commandOf(runtime, {skip}))
@@ -25,7 +25,7 @@ test.for(['Node.js', 'Node.js 26', 'Deno', 'Bun'] as const)(
   },
 )
 
-test.for(['Node.js', 'Node.js 26', 'Deno', 'Bun'] as const)(
+test.for(['Node.js', 'Deno', 'Bun'] as const)(
   'in %s, resumingFetch and createRuns try no further dead connection after a timeout',
   async (runtime, {skip}) => {
     const recover = await prepare(commandOf(runtime, {skip}))
@@ -34,8 +34,8 @@ test.for(['Node.js', 'Node.js 26', 'Deno', 'Bun'] as const)(
   },
 )
 
-test("in Node.js 26, the application's `fetch`, dispatchers and own requests are left as they are", async ({skip}) => {
-  const recover = await prepare(commandOf('Node.js 26', {skip}))
+test("in Node.js, the application's `fetch`, dispatchers and own requests are left as they are", async ({skip}) => {
+  const recover = await prepare(commandOf('Node.js', {skip}))
   const [wrapper, dispatcher] = await Promise.all([recover('wrapper'), recover('dispatcher')])
   expect(wrapper).toMatchObject({...RECOVERED, ownProtocol: 'h2', hasSameDispatcher: true})
   // Four publishes before the silence, one that times out, and four after it.

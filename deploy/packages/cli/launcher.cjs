@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// The command `repl` of the npm package. Node.js 20 can't replace itself by the program, so it runs it as a child, in the
+// The command `repl` of the npm package. It has to outlive npm's shell, so it runs the program as a child, in the
 // same process group and terminal, passes signals on, and ends as the program does.
 const {spawn} = require('node:child_process')
 const {readFileSync} = require('node:fs')

@@ -112,8 +112,8 @@ export function startWire(scope: Scope, faults: Faults, {url, addresses, onSent}
       link[way].queued = Buffer.concat([link[way].queued, data])
       if (bytesPerMs(way) === Infinity) pass(way, Infinity)
     }
-    near.on('data', onSent).on('data', (data) => receive('up', data))
-    far.on('data', (data) => receive('down', data))
+    near.on('data', onSent).on('data', (data: Buffer) => receive('up', data))
+    far.on('data', (data: Buffer) => receive('down', data))
     near.on('error', () => {}).on('close', () => close(link))
     far.on('error', () => {})
     far.on('close', () => {

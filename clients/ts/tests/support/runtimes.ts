@@ -5,7 +5,6 @@ import type {TestContext} from 'vitest'
 const COMMANDS = {
   'Node.js': [process.execPath],
   // Programs that `./run` names.
-  'Node.js 26': [process.env['NODE_26'] ?? ''],
   Deno: [process.env['DENO'] ?? '', 'run', '--allow-all'],
   Bun: [process.env['BUN'] ?? '', 'run'],
 }
@@ -15,7 +14,7 @@ export type Runtime = keyof typeof COMMANDS
 /** The program and its arguments that run a file. Skips the test if the runtime is not installed. */
 export function commandOf(runtime: Runtime, {skip}: Pick<TestContext, 'skip'>): [string, string[]] {
   const [program = '', ...args] = COMMANDS[runtime]
-  const missing = process.env[`NO_${runtime.replace('.js ', '_').toUpperCase()}`]
+  const missing = process.env[`NO_${runtime.toUpperCase()}`]
   skip(Boolean(missing) || !program, missing)
   return [program.includes('/') ? resolve(program) : program, args]
 }
