@@ -163,4 +163,5 @@ def repeat(saved):
     return 0
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())
