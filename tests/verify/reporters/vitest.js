@@ -12,7 +12,7 @@ export default class Records {
     for (const module of modules) {
       const file = relative('.', module.moduleId)
       for (const test of module.children.allTests('failed')) {
-        record(`${file}: ${test.fullName}`, file, `--testNamePattern=${patternOf(namesOf(test).join(' '))}`)
+        record(`${file}: ${test.fullName}`, file, `--testNamePattern=${patternOf(test.fullName)}`)
         recordMessage(`${file}: ${test.fullName}`, test.result().errors[0]?.message)
       }
       const hasCrashed = ['queued', 'pending'].includes(module.state())
@@ -22,8 +22,4 @@ export default class Records {
       }
     }
   }
-}
-
-function namesOf({type, parent, name}) {
-  return type === 'module' ? [] : [...namesOf(parent), name]
 }
