@@ -65,7 +65,7 @@ test(CARGO_INSTALL, async (t) => {
 function warmTarget() {
   const target = newFolder()
   const copy = `mkdir ${target}/debug
-    find .fingerprint build deps -mindepth 1 -maxdepth 1 \\( -type d -o -name 'lib*' \\) ! -name 'librepl*' |
+    find build -mindepth 1 -maxdepth 1 ! -name 'repl*' |
       xargs cp --archive --reflink=auto --parents --target-directory ${target}/debug`
   sh(process.env.DEPENDENCIES, copy)
   return target
