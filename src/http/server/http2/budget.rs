@@ -13,9 +13,9 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-/// What a connection may hold however full the pool is: 16 small requests, or one with the largest head. The rest
-/// of the 300 KiB by which the manual sizes a connection is for buffers and the tables of `h2`, which a flood fills to about 160 KiB.
-const ALLOWANCE_BYTES: usize = 128 * 1024;
+/// What a connection may hold however full the pool is: 12 small requests, or one with the largest head. The rest
+/// of the 300 KiB by which the manual sizes a connection is for buffers and the tables of `h2`, which a flood fills to about 200 KiB.
+const ALLOWANCE_BYTES: usize = 96 * 1024;
 
 /// The bytes that a listener's connections hold beyond their allowances.
 #[derive(Debug)]
