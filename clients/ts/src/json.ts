@@ -7,6 +7,9 @@ export function parseJson(text = ''): unknown {
   }
 }
 
+/** Deeper values may be circular, which only `JSON.stringify` detects. */
+const PLAIN_DEPTH_MAX = 8
+
 /** The built-in types whose content `JSON.stringify` leaves out, even if an instance has fields of its own. */
 const OPAQUE = / (Map|Set|Error|Promise|Blob|File)]/
 
@@ -16,11 +19,30 @@ const OPAQUE = / (Map|Set|Error|Promise|Blob|File)]/
  * @throws {TypeError} JSON would empty a part of the value, such as a `Map`, or turn it into `null`, such as `NaN`.
  */
 export function toJson(value: unknown): string {
+  // A replacer makes `JSON.stringify` several times slower.
+  if (isPlainData(value, PLAIN_DEPTH_MAX)) return JSON.stringify(value)
+
   return JSON.stringify(value, function (this: Record<string, unknown>, key: string, member: unknown) {
     const lost = describeLoss(this, key, member)
     if (lost) throw new TypeError(`JSON can't hold ${lost}${key && ` in \`${key}\``}: convert it to plain data`)
     return member
   })
+}
+
+/** Whether a value consists only of JSON's own types, and of members that are `undefined`. */
+function isPlainData(value: unknown, depth: number): boolean {
+  if (typeof value !== 'object')
+    return typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)
+  if (value === null) return true
+  if (depth === 0 || 'toJSON' in value) return false
+
+  const isArray = Array.isArray(value)
+  if (!isArray && !isPlain(value)) return false
+  for (const member of isArray ? value : Object.values(value)) {
+    const isLeftOut = member === undefined && !isArray
+    if (!isLeftOut && !isPlainData(member, depth - 1)) return false
+  }
+  return true
 }
 
 /** Names what JSON would lose of `parent[key]`, if anything. `member` is that value after its `toJSON`. */

@@ -29,7 +29,7 @@ interface Destination {
   readonly topic: string
   readonly queue: Queue<Publish>
   /** The pending `latest` values, which a newer value may replace. */
-  readonly latest: Set<Publish & Line>
+  latest?: Set<Publish & Line>
   /** The last backoff, and its cause. */
   wait?: {readonly endsAt: number; readonly error: UnavailableError}
   /** When the last `Retry-After` of a 429 response expires. The default retry timeout is counted again from then. */
@@ -56,7 +56,7 @@ export function createPublish(
       post: (batch) => post(context, destination, batch),
       onIdle: () => destinations.delete(topic),
     })
-    const destination: Destination = {topic, queue, latest: new Set()}
+    const destination: Destination = {topic, queue}
     destinations.set(topic, destination)
     return destination
   }
@@ -98,13 +98,13 @@ export function createPublish(
       },
       hasUserChanged: watchUser(tokens),
       onSettled() {
-        destination.latest.delete(line)
+        destination.latest?.delete(line)
         cancelTimeout?.()
         stopListening()
         release()
       },
     })
-    if (latest) replaceOlder(destination.latest, line)
+    if (latest) replaceOlder((destination.latest ??= new Set()), line)
 
     if (existing?.wait && line.isLate(existing.wait.endsAt - clock.now())) {
       line.reject(existing.wait.error)
@@ -124,7 +124,7 @@ function isOfOtherUser(line: Publish, user: string): boolean {
 }
 
 /** Lets a `latest` value replace the pending ones of the same type. */
-function replaceOlder(latest: Destination['latest'], line: Publish & Line): void {
+function replaceOlder(latest: Set<Publish & Line>, line: Publish & Line): void {
   for (const older of latest) {
     if (older.type !== line.type) continue
     if (older.isSent) older.successor = line.result
@@ -135,7 +135,7 @@ function replaceOlder(latest: Destination['latest'], line: Publish & Line): void
 
 /** Sends a batch with retries. Each attempt leaves out the messages that were aborted, replaced or have timed out. */
 async function post(context: Context, destination: Destination, batch: Batch<Publish>): Promise<ApiResponse> {
-  const {topic, queue, latest} = destination
+  const {topic, queue} = destination
   const {open} = batch
   const attempts: Attempts = {
     content(user) {
@@ -160,7 +160,7 @@ async function post(context: Context, destination: Destination, batch: Batch<Pub
   try {
     return await request(context, {method: 'POST', path: topicPath(topic), ...batch.request}, attempts)
   } finally {
-    for (const line of latest) {
+    for (const line of destination.latest ?? []) {
       if (!line.isSent && line.isLate(0)) line.reject(new UnavailableError('timeout', 'the value is stale'))
     }
   }

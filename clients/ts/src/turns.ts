@@ -13,8 +13,8 @@ export type TakeTurn = (topic: string, sender: object) => Turn
 
 interface OpenTurn extends Turn {
   readonly sender: object
-  /** Resolves when this turn and all earlier ones are over. */
-  readonly over: Promise<void>
+  /** Is called when this turn and all earlier ones are over. The next turn sets it. */
+  onOver?: () => void
   publishes: number
 }
 
@@ -23,21 +23,22 @@ export function createTurns(): TakeTurn {
   const lastTurns = new Map<string, OpenTurn>()
 
   const open = (topic: string, sender: object): OpenTurn => {
-    let resolve: () => void
     const endIfOver = (): void => {
       if (turn.publishes > 0 || turn.earlier) return
       if (lastTurns.get(topic) === turn) lastTurns.delete(topic)
-      resolve()
+      turn.onOver?.()
     }
 
+    const last = lastTurns.get(topic)
     const turn: OpenTurn = {
       sender,
       publishes: 0,
-      over: new Promise((settle) => (resolve = settle)),
-      earlier: lastTurns.get(topic)?.over.then(() => {
-        turn.earlier = undefined
-        endIfOver()
-      }),
+      earlier:
+        last &&
+        new Promise<void>((resolve) => (last.onOver = resolve)).then(() => {
+          turn.earlier = undefined
+          endIfOver()
+        }),
       leave() {
         turn.publishes--
         endIfOver()
