@@ -152,7 +152,7 @@ async fn unread_responses_beyond_the_pool_are_refused_and_other_clients_are_serv
 
     // A new connection has its allowance, and permitted requests don't keep it.
     let served = leave_unread(&server, "/sse?check=buffering", 50).await.into_iter().filter(Result::is_ok).count();
-    assert!((16..25).contains(&served), "{served}");
+    assert!((12..19).contains(&served), "{served}");
     let mut new = Client::connect(&server).await;
     let mut streams = Vec::new();
     for _ in 0..50 {
