@@ -5,13 +5,13 @@ import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_PYTHON, NO_SDKS, NO_PHP, NO_GO, NO_JAVA, NO_RUBY, NO_DOTNET} = process.env
+const {NO_PYTHON, NO_SDKS, NO_PHP, NO_GO, NO_RUBY, NO_DOTNET} = process.env
 
 /** Python serves the page. */
 const skip = noBrowser || NO_PYTHON
 
 /** Each language, and the reason to skip it. */
-const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Java: NO_JAVA, Ruby: NO_RUBY, 'C#': NO_DOTNET, 'Node.js': false}
+const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Ruby: NO_RUBY, 'C#': NO_DOTNET, 'Node.js': false}
 
 /** Longer than a read buffer, with multi-byte characters that can straddle a buffer boundary. */
 const LONG = 'Grüße '.repeat(7_000)
@@ -51,7 +51,8 @@ test('a generated client publishes and reads history', {skip: skip || NO_SDKS, t
 })
 
 test('every block of the guide for backends has a test', () => {
-  assert.deepEqual(GUIDE.unusedBlocks(), [])
+  // jvm.test.js runs those of Java.
+  assert.deepEqual(GUIDE.unusedBlocks().filter(({section}) => section !== 'Java'), [])
 })
 
 /** @param {import('node:test').TestContext} t */

@@ -13,6 +13,7 @@ DOCKER_PREFIX=$TARGET/docker
 HELM_PREFIX=$TARGET/helm
 export WEBKIT_ROOT=$TARGET/webkit
 export KEYCLOAK=$TARGET/keycloak
+export MAVEN_REPOSITORY=$TARGET/maven
 export MACHINE_IMAGE=$TARGET/machine
 H2SPEC=$TARGET/h2spec/h2spec
 SHELLCHECK_ROOT=$TARGET/shellcheck
@@ -98,6 +99,8 @@ has_shellcheck() { SHELLCHECK=$(PATH=$SHELLCHECK_ROOT/usr/bin:$PATH command -v s
 has_pip() { [ -x "$PIP" ]; }
 
 has_h2spec() { cmp -s "$ROOT/tests/h2spec/go.mod" "$H2SPEC.installed-from"; }
+
+has_maven_packages() { cmp -s "$ROOT/tests/guides/pom.xml" "$MAVEN_REPOSITORY/installed-from"; }
 
 # These take a folder, from the root of the repository. Its packages must match its lock file.
 has_npm_packages() { cmp -s "$ROOT/$1"/{package-lock.json,node_modules/.installed-from}; }

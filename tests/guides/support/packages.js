@@ -34,6 +34,7 @@ export function withLockedPackages(commands) {
   const template = /--template (\S+)/.exec(commands)?.[1]
   return OFFLINE + replaceNpmInstalls(commands, SUITE, (names) => linkPackages(SUITE, names) + (template ? linkTemplate(template) : ''))
     .replace(/^npm create (?:--yes )?vite@latest (\S+) --/gm, `'${TEMPLATES}/node_modules/.bin/create-vite' $1`)
+    .replace(/^mvn /gm, '$&--offline -Dmaven.repo.local="$MAVEN_REPOSITORY" ')
     .replace(/^python3 -m venv \.venv/gm, '$& --without-pip')
     .replace(/^(\.venv\/bin\/)?pip install/gm, `"$SDKS_VENV/bin/python" '${SUITE}support/link_packages.py' .venv`)
 }
