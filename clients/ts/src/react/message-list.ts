@@ -1,5 +1,6 @@
 import {isAfter} from '../cursor.js'
 import type {Message} from '../index.js'
+import {isOlder} from '../version.js'
 
 /** A topic's entry in a list: a message, or only a value that the application has read elsewhere. */
 export type Row = Pick<Message, 'topic' | 'value'> & Partial<Message>
@@ -67,7 +68,7 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
 
   const isOutdated = (next: Message, shown: Row): boolean =>
     version
-      ? version(next.value as never) < version(shown.value as never)
+      ? isOlder(version(next.value as never), version(shown.value as never))
       : shown.id !== undefined && !isAfter(next.id, shown.id)
 
   for (const row of initial) {
