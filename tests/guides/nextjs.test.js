@@ -14,7 +14,7 @@ const skip = noBrowser || process.env.NO_PACKAGES || process.env.NO_POSTGRES
 /** A line of the guide is about the broker if it has one of these words, and doesn't just create or import a file of the application. */
 const ABOUT_BROKER = /\brepl\b|REPL_|Repl|broker|outbox|policies|token-life|Topic\b|Token\b|useRows|usePresence/
 const NOT_COUNTED = /^cat >|^import .* from '\./
-const BROKER_LINES_MAX = 41
+const BROKER_LINES_MAX = 42
 
 const SITE = 'http://localhost:3000'
 

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import {readFileSync} from 'node:fs'
 import test from 'node:test'
 
 import {createClient, watchRows} from '../../clients/ts/dist/index.js'
@@ -8,10 +7,10 @@ import {untilEqual} from '../browser/support/until.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
 const guide = Document.of('docs/outbox.md')
-const {start, publish, trigger, policy, refused, takeOver} = {
+const {start, publish, trigger, query, policy, refused, takeOver} = {
   ...guide.codeBlocks('Set it up', 'sh', 'start'),
   ...guide.codeBlocks('Set it up', 'sql', 'publish'),
-  ...guide.codeBlocks('A live list', 'sql', 'trigger'),
+  ...guide.codeBlocks('A live list', 'sql', 'trigger', 'query'),
   ...guide.codeBlocks('A live list', 'sh', 'policy'),
   ...guide.codeBlocks('Rejected rows', 'sql', 'refused'),
   ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
@@ -34,8 +33,7 @@ test('the commands for the outbox do what its page says', {skip: process.env.NO_
 
 /** Checks that a list equals the table `orders` after each kind of statement. */
 async function checkLiveList(t, url, postgres) {
-  const [, rows] = /`load` return the same JSON: `(.*?)`/.exec(readFileSync(new URL('../../docs/outbox.md', import.meta.url), 'utf8'))
-  const load = async () => JSON.parse(await postgres.query(`select coalesce(json_agg(value), '[]') from (${rows}) rows(value)`))
+  const load = async () => JSON.parse(await postgres.query(query))
   let shown
   const list = watchRows(createClient({url}), 'orders', {load, onChange: (rows) => (shown = rows)})
   t.after(list.unsubscribe)
@@ -51,6 +49,6 @@ async function checkLiveList(t, url, postgres) {
     'truncate orders',
   ]) {
     await postgres.query(statement)
-    await untilEqual(statement, () => shown, new Map((await load()).map((row) => [String(row.id), row])))
+    await untilEqual(statement, () => shown, new Map((await load()).rows.map((row) => [String(row.id), row])))
   }
 }

@@ -20,7 +20,7 @@ const CORE_BYTES_MAX = 25_700
 const SHARED_BYTES_MAX = 3_460
 const REACT_BYTES_MAX = 2_074
 /** With `useRows` and `useSubscription`, which only their users download. */
-const ALL_HOOKS_BYTES_MAX = 3_600
+const ALL_HOOKS_BYTES_MAX = 4_000
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(

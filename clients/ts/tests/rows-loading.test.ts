@@ -10,6 +10,7 @@ import {startNode, until, untilEqual} from './support/cluster.js'
 interface Load {
   readonly signal: AbortSignal
   finish(...ids: string[]): void
+  finishAt(snapshot: string, ...ids: string[]): void
   fail(error: Error): void
 }
 
@@ -27,7 +28,14 @@ async function openList() {
   const errors: unknown[] = []
   const list = watchRows<{id: string}>(client, 'orders', {
     load: (signal) =>
-      new Promise((resolve, fail) => loads.push({signal, fail, finish: (...ids) => resolve(ids.map((id) => ({id})))})),
+      new Promise((resolve, fail) =>
+        loads.push({
+          signal,
+          fail,
+          finish: (...ids) => resolve(ids.map((id) => ({id}))),
+          finishAt: (snapshot, ...ids) => resolve({snapshot, rows: ids.map((id) => ({id}))}),
+        }),
+      ),
     onChange: (rows) => shown.push([...rows.keys()].join()),
     onLoadError: (error) => errors.push(error),
   })
@@ -121,6 +129,58 @@ test('a list that receives null during every load shows each result', async () =
     await shows(`loaded ${round},published ${round}`)
     clock.advance(200)
   }
+})
+
+/** A message from the outbox's recipe. */
+const from = (transaction: string, value: unknown) => ({value, headers: {'repl.transaction': transaction}})
+
+test('a list skips the transactions that its snapshot includes, but never `null`', async () => {
+  const {node, connect, shown, load, shows} = await openList()
+  connect()
+  const first = await load(0)
+  first.finishAt('one/98:101:98,99', 'a')
+  for (const id of ['9', '97', '99', '100', '101', '1000']) await node.publish('orders', from(`one/${id}`, {id}))
+  await node.publish('orders', {value: {id: 'plain'}})
+  await shows('a,99,101,1000,plain')
+  expect(shown.join()).not.toMatch(/\b(9|97|100)\b/)
+
+  await node.publish('orders', from('one/9', null))
+  await load(1)
+})
+
+test('a list loads again for a change from another server, until the servers agree', async () => {
+  const {node, clock, connect, loads, shown, load, shows} = await openList()
+  connect()
+  const first = await load(0)
+  first.finishAt('old/50:50:', 'a')
+  await shows('a')
+
+  await node.publish('orders', from('new/7', {id: 'b'}))
+  const second = await load(1)
+  await node.publish('orders', from('old/60', {id: 'closed'}))
+  await shows('a,closed')
+  second.finishAt('new/8:8:', 'a', 'b')
+  await shows('a,b')
+
+  clock.advance(200)
+  const third = await load(2)
+  await node.publish('orders', from('new/8', {id: 'c'}))
+  await shows('a,b,c')
+  third.finishAt('new/8:8:', 'b')
+  await shows('b,c')
+  clock.advance(200)
+  await node.publish('orders', from('new/9', {id: 'd'}))
+  await shows('b,c,d')
+  expect(shown).toEqual(['a', 'a,closed', 'a,b', 'a,b,c', 'b,c', 'b,c,d'])
+  expect(loads).toHaveLength(3)
+})
+
+test.for(['50:50:', '', undefined])('a load with the snapshot %j fails, and names it', async (snapshot) => {
+  const {list, errors, load} = await openLiveList()
+  list.reload()
+  const second = await load(1)
+  second.finishAt(snapshot as string, 'b')
+  expect(String(await until('the error', () => errors[0]))).toContain(`the snapshot is ${snapshot}`)
 })
 
 test.for(['unsubscribe', 'close'])('after %s, a list has no load and no timer', async (ending) => {

@@ -1,21 +1,23 @@
 // Live lists whose rows are published out of order.
 import {expect, onTestFinished, test} from 'vitest'
 
-import {createClient, watchRows} from '../src/index.js'
+import {createClient, watchRows, type Message} from '../src/index.js'
+import {createLatestPerTopicList} from '../src/react/message-list.js'
+import {createRowTable} from '../src/row-table.js'
 import {noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, until} from './support/cluster.js'
 
 interface Job {
   readonly id: string
-  readonly version: number
+  readonly version: number | string
 }
 
-/** The version of a published job, or its deletion. */
-type Change = number | 'deleted'
+/** The version of a published job, or its deletion, or a deletion with this in place of a version. */
+type Change = number | `${number}` | 'deleted' | {readonly deleted: unknown}
 
 /** A connected list that has loaded version 5 of a job. */
-async function openList(version?: (job: Job) => number) {
+async function openList(version?: (job: Job) => number | string) {
   const node = await startNode('--auto-create')
   const client = createClient({url: node.url, clock: new FakeClock()})
   onTestFinished(client.close)
@@ -29,9 +31,11 @@ async function openList(version?: (job: Job) => number) {
   })
 
   /** Returns the version that the list shows once the changes have arrived. */
-  const publish = async (...changes: Change[]): Promise<number | undefined> => {
+  const publish = async (...changes: Change[]): Promise<unknown> => {
     for (const change of changes) {
       if (change === 'deleted') await node.publish('jobs', {value: {id: 'job'}, type: 'deleted'})
+      else if (typeof change === 'object')
+        await node.publish('jobs', {value: {id: 'job', version: change.deleted}, type: 'deleted'})
       else await node.publish('jobs', {value: {id: 'job', version: change}})
     }
     const marker = crypto.randomUUID()
@@ -41,7 +45,7 @@ async function openList(version?: (job: Job) => number) {
   }
 
   /** Returns the version that the list shows after a load, during which the changes have arrived. */
-  const reload = async (loaded: number, changes: Change[]): Promise<number | undefined> => {
+  const reload = async (loaded: number, changes: Change[]): Promise<unknown> => {
     list.reload?.()
     const finish = await until('a load', () => loads.shift())
     await publish(...changes)
@@ -78,6 +82,72 @@ test('a load replaces the versions, and changes during it apply unless they are 
   expect(await reload(2, [3])).toBe(3)
   expect(await reload(3, ['deleted', 2, 1])).toBe(2)
   expect(await reload(2, [3, 'deleted'])).toBeUndefined()
+})
+
+test('two strings of digits compare as exact integers', async () => {
+  const {publish} = await openList((job) => job.version)
+  expect(await publish('9', '10', '9')).toBe('10')
+  expect(await publish('9007199254740993', '9007199254740992')).toBe('9007199254740993')
+})
+
+test.for([
+  ['9', '10'],
+  ['007', '8'],
+  ['9007199254740992', '9007199254740993'],
+  ['v10', 'v9'],
+  ['10.0', '9.0'],
+  ['', '0'],
+  [9, '10'],
+  ['2027-01-08T09:00:00Z', '2027-01-08T10:00:00Z'],
+])('for the topics of a hook, version %j is older than %j', ([older, newer]) => {
+  const list = createLatestPerTopicList([], (value) => value)
+  for (const value of [older, newer, older]) list.add({topic: 'job', value} as Message)
+  expect(list.list()[0]?.value).toBe(newer)
+})
+
+test('a deletion with a version blocks updates up to that version, in any order', async () => {
+  const {publish} = await openList((job) => job.version)
+  expect(await publish({deleted: 7}, 6, 7)).toBeUndefined()
+  expect(await publish({deleted: 6}, 7)).toBeUndefined()
+  expect(await publish(8)).toBe(8)
+  expect(await publish({deleted: 7})).toBe(8)
+  expect(await publish({deleted: '10'}, '9')).toBeUndefined()
+})
+
+test('a deletion blocks updates until the next load that began after it', async () => {
+  const {publish, reload} = await openList((job) => job.version)
+  expect(await reload(5, [{deleted: 6}, 6])).toBeUndefined()
+  expect(await publish(6)).toBeUndefined()
+  // The database was restored.
+  expect(await reload(2, [])).toBe(2)
+  expect(await publish(3)).toBe(3)
+})
+
+test.for<(job: Job) => number | string>([
+  (job) => Number(job.version),
+  (job) => String(job.version),
+  (job) => job.version || 0,
+  (job) => job.version.toString(),
+])('a deletion without a version applies and blocks nothing, whatever `version` makes of it: %#', async (version) => {
+  const {publish} = await openList(version)
+  for (const deletion of ['deleted', {deleted: null}] as const) {
+    expect(await publish(5, deletion)).toBeUndefined()
+    expect(await publish(0)).toBe(0)
+  }
+})
+
+test('a list remembers only its last 10,000 deletions', () => {
+  const table = createRowTable<Job>(
+    [],
+    (job) => job.id,
+    (job) => job.version,
+  )
+  for (const isDeletion of [true, false]) {
+    for (let n = 0; n <= 10_000; n++) {
+      table.apply({id: `${n}`, row: {id: `${n}`, version: 1}, isDeletion, transaction: undefined})
+    }
+  }
+  expect([...table.rows.keys()]).toEqual(['0'])
 })
 
 test.skipIf(noBrowser)('a hook ignores a lower version, but not an equal one', async () => {

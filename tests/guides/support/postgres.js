@@ -18,6 +18,8 @@ const OWNER = process.getuid() === 0 ? {uid: 65534, gid: 65534} : {}
 export class Postgres {
   port = 0
   #dir = mkdtempSync(join(tmpdir(), 'repl-postgres-'))
+  /** @type {import('node:child_process').ChildProcess | undefined} */
+  #server
 
   /**
    * Starts an empty server. It is removed after the test.
@@ -36,8 +38,9 @@ export class Postgres {
 
     const settings = ['-D', dir, '-k', dir, '-h', host, '-p', String(postgres.port), '-c', 'fsync=off']
     const server = spawn(program('postgres'), settings, {...OWNER, cwd: dir, stdio: ['ignore', 'ignore', 'pipe']})
+    postgres.#server = server
     t.after(async () => {
-      if (server.kill('SIGQUIT')) await once(server, 'exit')
+      await postgres.stop()
       rmSync(dir, {recursive: true})
     })
     let log = ''
@@ -52,6 +55,22 @@ export class Postgres {
   /** With these variables, PostgreSQL's clients connect as the superuser. */
   get env() {
     return {PGHOST: this.#dir, PGPORT: String(this.port), PGUSER: 'postgres', PGDATABASE: 'postgres'}
+  }
+
+  /** The URL with which the superuser connects. */
+  get url() {
+    return `postgresql://postgres@/postgres?host=${this.#dir}&port=${this.port}`
+  }
+
+  async stop() {
+    if (this.#server?.kill('SIGQUIT')) await once(this.#server, 'exit')
+  }
+
+  /** Returns the statements that restore the database. */
+  async dump() {
+    const {stdout} = await promisify(execFile)(program('pg_dump'), ['--inserts'], {env: this.env})
+    // Only psql's scripts may have its backslash commands.
+    return stdout.replaceAll(/^\\.*/gm, '')
   }
 
   /**
