@@ -46,6 +46,14 @@ updates:
       client-py:
         patterns: ["*"]
 
+  - package-ecosystem: gomod
+    directories: [/clients/go, /clients/go/tools, /bench/clients/go]
+    schedule:
+      interval: monthly
+    groups:
+      client-go:
+        patterns: ["*"]
+
   - package-ecosystem: docker
     directory: /deploy/docker
     schedule:

@@ -32,7 +32,8 @@ for (const [language, missing] of Object.entries(LANGUAGES)) {
     await first.close()
 
     const second = workspace.runInTerminal(program)
-    await second.waitForOutput('{"cursor":')
+    // The Go client hides the broker's own events.
+    await second.waitForOutput(language === 'Go' ? greeting : '{"cursor":')
     for (const value of [LONG, 'The end']) {
       await workspace.runInTerminal(publish(value)).waitForSuccess()
       await second.waitForOutput(`"value":"${value}"`)

@@ -329,7 +329,7 @@ function attemptsOfSetup(t, args, env = {}) {
   const locks = execFileSync('git', ['-c', 'safe.directory=*', 'ls-files', '*/package-lock.json', '*/requirements.txt'], {cwd: ROOT, encoding: 'utf8'})
   const cwd = repository(t, Object.fromEntries([
     ...scripts.map((script) => [script, readFileSync(join(ROOT, script))]),
-    ...[...locks.trim().split('\n'), 'tests/h2spec/go.mod', 'bin/calls'].map((file) => [file, '']),
+    ...[...locks.trim().split('\n'), 'tests/h2spec/go.mod', 'clients/go/tools/go.mod', 'bin/calls'].map((file) => [file, '']),
   ]))
 
   const stub = (name, command) => writeFileSync(join(cwd, 'bin', name), `#!/bin/sh\n${command}\n`, {mode: 0o755})
@@ -345,11 +345,12 @@ function attemptsOfSetup(t, args, env = {}) {
 }
 
 const LINTERS = ['ShellCheck', ...['clients/python', 'clients/ts', 'tests/lint', 'tests/lint'].map((folder) => `the packages of ${folder}`)]
+const GO_LINTERS = ['staticcheck', 'the modules of clients/go']
 
 test('the setup of the linters installs nothing else, and no system package', (t) => {
   const {calls, skips} = attemptsOfSetup(t, ['linters'])
-  assert.deepEqual(skips, LINTERS)
-  assert.doesNotMatch(calls, /^(apt-get .*\binstall\b|dpkg-query|go|micromamba)/m)
+  assert.deepEqual(skips, [...LINTERS, ...GO_LINTERS].sort())
+  assert.doesNotMatch(calls, /^(apt-get .*\binstall\b|dpkg-query|go .*h2spec|micromamba)/m)
 })
 
 test("the setup for CI includes the linters, Debian's packages and the packages of its suites", (t) => {
@@ -358,7 +359,7 @@ test("the setup for CI includes the linters, Debian's packages and the packages 
   const packages = [...folders, ...inBothLanguages, ...inBothLanguages].map((folder) => `the packages of ${folder}`)
 
   const {skips} = attemptsOfSetup(t, [], {CORE_ONLY: '1'})
-  assert.deepEqual(skips, [...LINTERS, ...packages, "Debian's packages", 'h2spec'].sort())
+  assert.deepEqual(skips, [...LINTERS, ...GO_LINTERS, ...packages, "Debian's packages", 'h2spec'].sort())
 })
 
 function releasedSuitePasses(t, files, status) {

@@ -6,6 +6,7 @@ ROOT=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$ROOT/target}")
 NODE_MIN=26
 PYTHON_MIN=3.15
+GO_MIN=1.27
 DOTNET_PREFIX=$TARGET/dotnet
 PIP=$TARGET/venv/pip/bin/pip
 GECKODRIVER_PREFIX=$TARGET/geckodriver
@@ -16,6 +17,7 @@ export KEYCLOAK=$TARGET/keycloak
 export MAVEN_REPOSITORY=$TARGET/maven
 export MACHINE_IMAGE=$TARGET/machine
 H2SPEC=$TARGET/h2spec/h2spec
+STATICCHECK=$TARGET/staticcheck/staticcheck
 SHELLCHECK_ROOT=$TARGET/shellcheck
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
@@ -102,9 +104,13 @@ has_h2spec() { cmp -s "$ROOT/tests/h2spec/go.mod" "$H2SPEC.installed-from"; }
 
 has_maven_packages() { cmp -s "$ROOT/tests/guides/pom.xml" "$MAVEN_REPOSITORY/installed-from"; }
 
+has_staticcheck() { cmp -s "$ROOT/clients/go/tools/go.mod" "$STATICCHECK.installed-from"; }
+
 # These take a folder, from the root of the repository. Its packages must match its lock file.
 has_npm_packages() { cmp -s "$ROOT/$1"/{package-lock.json,node_modules/.installed-from}; }
 
 has_python_packages() { cmp -s "$ROOT/$1/requirements.txt" "$(venv_of "$1")/installed-from"; }
+
+has_go_modules() { GOPROXY=off go -C "$ROOT/$1" list -test -deps . &>/dev/null; }
 
 venv_of() { echo "$TARGET/venv/${1##*/}"; }

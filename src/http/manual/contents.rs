@@ -87,6 +87,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("python", "Python", "clients/python/README.md"),
             page!("django", "Django", "docs/frameworks/django.md").nested(),
             page!("fastapi", "FastAPI", "docs/frameworks/fastapi.md").nested(),
+            page!("go", "Go", "clients/go/README.md"),
             page!("mercure", "Mercure hub", "docs/mercure.md"),
             page!("symfony", "Symfony", "docs/frameworks/symfony.md").nested(),
             page!("laravel", "Laravel", "docs/frameworks/laravel.md").nested(),

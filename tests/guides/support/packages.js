@@ -16,7 +16,7 @@ const INSTALLED_CLIENT = 'node_modules/@repl-broker/client'
 const COPY_CLIENT = `mkdir -p ${INSTALLED_CLIENT}; cp -r '${CLIENT}'/{dist,package.json} ${INSTALLED_CLIENT}\n`
 
 /** An installation in a form that isn't replaced fails with these. */
-const OFFLINE = 'export npm_config_offline=true PIP_NO_INDEX=1 GOPROXY=off\n'
+const OFFLINE = 'export npm_config_offline=true PIP_NO_INDEX=1 GOPROXY=off GOSUMDB=off\n'
 
 /** Commands that stand in for the installation of the TypeScript client. */
 export const LINK_CLIENT = link(CLIENT, INSTALLED_CLIENT)

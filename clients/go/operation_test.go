@@ -1,0 +1,213 @@
+package repl
+
+// These tests have a mock in place of the network, and a simulated clock. Each also fails if it leaks a goroutine.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const acknowledgement = `{"messages": [{"id": "e-1", "seq": 1}]}`
+
+type counter = atomic.Int64
+
+func mock(t testing.TB, config Config, answer roundTrip) *Client {
+	if config.URLs == nil {
+		config.URLs = []string{"http://a.invalid"}
+	}
+	config.HTTPClient = &http.Client{Transport: answer}
+	return connect(t, config)
+}
+
+func respond(status int, body string) (*http.Response, error) {
+	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body))}, nil
+}
+
+func problem(status int, code, detail string) (*http.Response, error) {
+	return respond(status, fmt.Sprintf(`{"type": "urn:repl:problem:%s", "code": "%[1]s", "detail": %q}`, code, detail))
+}
+
+func silence(r *http.Request) (*http.Response, error) {
+	<-r.Context().Done()
+	return nil, r.Context().Err()
+}
+
+func simulate(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+func TestRetries(t *testing.T) {
+	simulate(t, "a call gives up after 30 seconds, and names the last failure", func(t *testing.T) {
+		began := time.Now()
+		client := mock(t, Config{}, func(*http.Request) (*http.Response, error) { return problem(503, "no-leader", "") })
+		_, err := client.Publish(t.Context(), "a", 1)
+		expect(t, []any{time.Since(began), errors.Is(err, context.DeadlineExceeded), errors.Is(err, Code("no-leader")), errors.Is(err, ErrRejected)}, "[30s true true false]")
+	})
+
+	simulate(t, "a wait for the rate limit doesn't count, and its retry has no age", func(t *testing.T) {
+		began := time.Now()
+		client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {
+			if time.Since(began) > 0 {
+				expect(t, r.URL.RawQuery, "")
+				return respond(201, acknowledgement)
+			}
+			response, _ := problem(429, "publish-rate", "")
+			response.Header.Set("Retry-After", "90")
+			return response, nil
+		})
+		must(client.Publish(t.Context(), "a", 1))
+		expect(t, time.Since(began), 90*time.Second)
+	})
+
+	simulate(t, "a silent node leaves time for the next, which gets the same body with its age", func(t *testing.T) {
+		var targets, bodies []string
+		client := mock(t, Config{URLs: []string{"http://a.invalid", "http://b.invalid/base/"}}, func(r *http.Request) (*http.Response, error) {
+			targets, bodies = append(targets, r.URL.String()), append(bodies, string(must(io.ReadAll(r.Body))))
+			if r.URL.Host == "a.invalid" {
+				return silence(r)
+			}
+			return respond(201, acknowledgement)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		must(client.Publish(ctx, "a", 1))
+		must(client.Publish(ctx, "a", 2))
+		expect(t, targets, "[http://a.invalid/topics/a http://b.invalid/base/topics/a?ageMs=1001 http://b.invalid/base/topics/a]")
+		expect(t, bodies[1], bodies[0])
+	})
+
+	simulate(t, "a firewall's rejection is final after three attempts", func(t *testing.T) {
+		var paths []string
+		client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {
+			if paths = append(paths, r.URL.Path); r.URL.Path == "/cursor" {
+				return respond(200, `{"cursor": "e-1"}`)
+			}
+			return respond(403, "<html>")
+		})
+		_, err := client.Publish(t.Context(), "a", 1)
+		expect(t, err, "repl: rejected: not-a-broker: a.invalid: status 403, not from a broker")
+		expect(t, paths, "[/topics/a /cursor /topics/a /cursor /topics/a /cursor /cursor]")
+	})
+
+	simulate(t, "a deletion whose response was lost succeeds", func(t *testing.T) {
+		var requests counter
+		client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {
+			if requests.Add(1) == 1 {
+				return silence(r)
+			}
+			return problem(404, "topic-not-found", "")
+		})
+		check(t, client.DeleteTopic(t.Context(), "a"))
+	})
+
+	simulate(t, "Close ends calls, shared requests and subscriptions at once", func(t *testing.T) {
+		client := mock(t, Config{}, silence)
+		var calls sync.WaitGroup
+		for range 200 {
+			calls.Go(func() { _, err := client.Publish(t.Context(), "a", 1); expect(t, errors.Is(err, ErrClosed), true) })
+		}
+		calls.Go(func() { expect(t, take(client.Subscribe(t.Context(), fromEarliest("a")), 2), []error{ErrClosed}) })
+		time.Sleep(time.Second)
+		closedAt := time.Now()
+		client.Close()
+		calls.Wait()
+		expect(t, time.Since(closedAt), "0s")
+		expect(t, client.DeleteTopic(t.Context(), "a"), ErrClosed)
+	})
+
+	simulate(t, "a silent stream is resumed, but a slow loop keeps its stream", func(t *testing.T) {
+		var streams counter
+		server := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			n := streams.Add(1)
+			w.Header().Set("Content-Type", "text/event-stream")
+			fmt.Fprintf(w, "id: e-%d\ndata: {\"value\": %q}\n\n", n, r.FormValue("after"))
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}))
+		began := time.Now()
+		client := connect(t, Config{URLs: []string{"http://a.invalid"}, HTTPClient: server.Client()})
+		for message := range client.Subscribe(t.Context(), fromEarliest("a")) {
+			if streams.Load() > 1 {
+				expect(t, []any{message.Value, time.Since(began)}, `["e-1" 1h0m30s]`)
+				break
+			}
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+func TestTokenFetches(t *testing.T) {
+	counting := func(fetches *counter, err error) Config {
+		return Config{Token: func(context.Context) (string, error) { return fmt.Sprint("token", fetches.Add(1)), err }}
+	}
+
+	simulate(t, "a failing function is called at the pace of the backoff, however many calls wait", func(t *testing.T) {
+		var fetches counter
+		failure := errors.New("the vault is down")
+		client := mock(t, counting(&fetches, failure), nil)
+		var calls sync.WaitGroup
+		for range 300 {
+			calls.Go(func() { _, err := client.Publish(t.Context(), "a", 1); expect(t, errors.Is(err, failure), true) })
+			time.Sleep(time.Millisecond)
+		}
+		calls.Wait()
+		if fetches.Load() > 25 {
+			t.Error(fetches.Load(), "fetches")
+		}
+	})
+
+	simulate(t, "forbidden calls fail at once, and fetch few tokens", func(t *testing.T) {
+		var fetches counter
+		began := time.Now()
+		client := mock(t, counting(&fetches, nil), func(*http.Request) (*http.Response, error) { return problem(403, "forbidden", "") })
+		for range 100 {
+			_, err := client.Publish(t.Context(), "a", 1)
+			expect(t, errors.Is(err, ErrForbidden), true)
+		}
+		expect(t, []any{time.Since(began), fetches.Load()}, "[0s 4]")
+	})
+
+	simulate(t, "a subscription asks for 15 seconds while its tokens are expired", func(t *testing.T) {
+		var fetches counter
+		began := time.Now()
+		client := mock(t, counting(&fetches, nil), func(*http.Request) (*http.Response, error) {
+			return problem(401, "invalid-token", "It has expired.")
+		})
+		expect(t, take(client.Subscribe(t.Context(), fromEarliest("a")), 2), "[repl: rejected: invalid-token: It has expired.]")
+		expect(t, []any{time.Since(began), fetches.Load()}, "[15s 19]")
+	})
+
+	simulate(t, "an error page is never sent, and the function sees no caller's values", func(t *testing.T) {
+		type user struct{}
+		answers := []string{"<html>", "", `{"token":"a"}`, "no such route", " eyJa.b.c\n"}
+		config := Config{Token: func(ctx context.Context) (answer string, _ error) {
+			expect(t, ctx.Value(user{}), nil)
+			answer, answers = answers[0], answers[1:]
+			return answer, nil
+		}}
+		client := mock(t, config, func(r *http.Request) (*http.Response, error) {
+			expect(t, r.Header.Get("Authorization"), "Bearer eyJa.b.c")
+			return respond(201, acknowledgement)
+		})
+		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), user{}, "ada"), time.Hour)
+		defer cancel()
+		must(client.Publish(ctx, "a", 1))
+	})
+}
+
+func TestAMistakenURLIsRejectedWithoutItsPassword(t *testing.T) {
+	for _, text := range []string{"", "127.0.0.1:7375", "localhost:7375", "ws://a", "http://", "http://ada:password@a/?b"} {
+		_, err := New(Config{URLs: []string{text}})
+		expect(t, err, "repl: Config.URLs[0] must have the form http://host:port or https://host/path")
+	}
+}

@@ -1,0 +1,117 @@
+package repl
+
+import (
+	"cmp"
+	"encoding/json/v2"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+type retryCase struct {
+	Name, Request     string
+	Bytes, Rejections int
+	Response          any
+	HasMetBroker      *bool
+	CanRenew, Browser bool
+	Probes            []bool
+	Expect            struct {
+		Action             action
+		Failover, NewToken bool
+		WaitMs             int64
+	}
+}
+
+func TestTheCasesOfAllClients(t *testing.T) {
+	var cases []retryCase
+	check(t, json.Unmarshal(must(os.ReadFile("../../tests/retries/cases.json")), &cases, json.MatchCaseInsensitiveNames(true)))
+	if len(cases) == 0 {
+		t.Fatal("there are no cases")
+	}
+	for _, c := range cases {
+		if c.Request == "batch" {
+			t.Run(c.Name, func(t *testing.T) { synctest.Test(t, c.checkSharedRequest) })
+		} else if !c.Browser {
+			t.Run(c.Name, c.checkDecision)
+		}
+	}
+}
+
+func (c retryCase) checkDecision(t *testing.T) {
+	client := mock(t, Config{}, c.respond)
+	var failure *Error
+	check(t, client.run(t.Context(), time.Now(), func(o *operation) *Error {
+		if c.Request == "stream" {
+			failure = (&subscriber{query: map[string][]string{}, cursor: Earliest}).stream(o)
+		} else {
+			var ack Ack
+			failure = o.fetch(request{method: "GET"}, &ack, func() bool { return ack.Cursor != "" })
+		}
+		return nil
+	}))
+	if failure == nil {
+		expect(t, "accept", c.Expect.Action)
+		return
+	}
+
+	newToken := c.CanRenew && failure.isAboutToken()
+	next, failover := decide(failure, situation{cmp.Or(c.Bytes, 100), *cmp.Or(c.HasMetBroker, new(true)), newToken, c.Probes, c.Rejections})
+	expect(t, next, c.Expect.Action)
+	if next == retry {
+		expect(t, []any{failover, newToken, failure.retryAfter.Milliseconds()}, []any{c.Expect.Failover, c.Expect.NewToken, c.Expect.WaitMs})
+	}
+}
+
+// The only batches that this client puts together are shared requests. It splits them after every failure.
+func (c retryCase) checkSharedRequest(t *testing.T) {
+	var shared, alone counter
+	client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {
+		time.Sleep(time.Millisecond)
+		if r.URL.Path == "/publishes" {
+			shared.Add(1)
+			return c.respond(r)
+		}
+		alone.Add(1)
+		return respond(201, acknowledgement)
+	})
+	var calls sync.WaitGroup
+	for range 5 {
+		calls.Go(func() { expect(t, must(client.Publish(t.Context(), "a", 1)).Seq, 1) })
+	}
+	calls.Wait()
+	expect(t, []int64{shared.Load(), alone.Load()}, []int{1, 5})
+}
+
+func (c retryCase) respond(*http.Request) (*http.Response, error) {
+	given, ok := c.Response.(map[string]any)
+	if !ok {
+		return nil, errors.New("no connection")
+	}
+	body, ok := given["body"].(string)
+	if !ok {
+		body = string(must(json.Marshal(given["body"])))
+	}
+	response, _ := respond(int(given["status"].(float64)), body)
+	if given["endless"] == true {
+		response.Body = io.NopCloser(io.MultiReader(strings.NewReader(body), endless('x')))
+	}
+	if wait, ok := given["retryAfter"].(string); ok {
+		response.Header.Set("Retry-After", wait)
+	}
+	return response, nil
+}
+
+type endless byte
+
+func (e endless) Read(buffer []byte) (int, error) {
+	for i := range buffer {
+		buffer[i] = byte(e)
+	}
+	return len(buffer), nil
+}

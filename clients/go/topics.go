@@ -1,0 +1,99 @@
+package repl
+
+import (
+	"context"
+	"encoding/json/v2"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// TopicConfig has the settings of a new topic. Zero values come from the topic's policy, or else from the nodes.
+type TopicConfig struct {
+	MaxMessages *int // With new(0), the topic keeps no history.
+	MaxBytes    int64
+	MaxAge      time.Duration
+	ExpireAfter time.Duration // The topic is deleted after this time without a publish.
+}
+
+type topicBody struct {
+	Name               string    `json:"name"`
+	Retention          retention `json:"retention,omitzero"`
+	ExpireAfterSeconds float64   `json:"expireAfterSeconds,omitzero"`
+}
+
+type retention struct {
+	MaxMessages   *int    `json:"maxMessages,omitzero"`
+	MaxBytes      int64   `json:"maxBytes,omitzero"`
+	MaxAgeSeconds float64 `json:"maxAgeSeconds,omitzero"`
+}
+
+// CreateTopic creates a topic. If it exists with other settings, the error is [ErrTopicExists].
+func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfig) error {
+	limits := retention{config.MaxMessages, config.MaxBytes, math.Ceil(config.MaxAge.Seconds())}
+	body, err := json.Marshal(topicBody{name, limits, math.Ceil(config.ExpireAfter.Seconds())})
+	if err == nil {
+		_, err = c.fetchTopic(ctx, request{"POST", "/topics", "application/json", body})
+	}
+	return err
+}
+
+func (c *Client) fetchTopic(ctx context.Context, r request) (topic topicBody, err error) {
+	err = c.run(ctx, time.Now(), func(o *operation) *Error {
+		return o.fetch(r, &topic, func() bool { return topic.Retention.MaxMessages != nil })
+	})
+	return topic, err
+}
+
+// DeleteTopic deletes a topic with its messages. If the token sees no such topic, the error is [ErrTopicNotFound].
+func (c *Client) DeleteTopic(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	mayBeDeleted := false
+	err := c.run(ctx, time.Now(), func(o *operation) *Error {
+		failure := o.fetch(request{method: "DELETE", target: topicPath(name)}, nil, nil)
+		mayBeDeleted = mayBeDeleted || failure != nil && failure.mayHaveTakenEffect()
+		return failure
+	})
+	if mayBeDeleted && errors.Is(err, ErrTopicNotFound) {
+		return nil
+	}
+	return err
+}
+
+var (
+	specialCharacter = regexp.MustCompile(`[%:*{\p{Cc}]`)
+	reservedName     = regexp.MustCompile(`^(\$|repl\.|\.\.?$)`)
+)
+
+// TopicName joins levels with colons, and escapes them: TopicName("user", "a:*") is "user:a%3A%2A". So an id stays one
+// level, and never acts as a wildcard in a token. If a level is empty, the name is too, and all its uses fail.
+func TopicName(levels ...string) string {
+	if slices.Contains(levels, "") {
+		return ""
+	}
+	encode := func(text string) string { return strings.ReplaceAll(fmt.Sprintf(" % X", text), " ", "%") }
+	escaped := make([]string, len(levels))
+	for i, level := range levels {
+		escaped[i] = specialCharacter.ReplaceAllStringFunc(level, encode)
+	}
+	name := strings.Join(escaped, ":")
+	return reservedName.ReplaceAllStringFunc(name, func(start string) string { return encode(start[:1]) + start[1:] })
+}
+
+func topicPath(name string) string { return "/topics/" + url.PathEscape(name) }
+
+// checkName rejects a name that a path or JSON would change. The broker checks the rest.
+func checkName(name string) error {
+	if name == "" || name == "." || name == ".." || !utf8.ValidString(name) {
+		return fmt.Errorf("%w: %w: %q", ErrRejected, Code("invalid-topic-name"), name)
+	}
+	return nil
+}
