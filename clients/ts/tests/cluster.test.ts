@@ -79,7 +79,7 @@ const summarize = ({id, topic, value}: Message): unknown => ({id, topic, value})
 
 describe('a cluster of three', () => {
   test('serves every client through worlds of failing proxies, links and token routes', async ({annotate, skip}) => {
-    const lack = process.env['NO_BROWSER'] ?? process.env['NO_PYTHON']
+    const lack = process.env['NO_BROWSER'] ?? process.env['NO_PYTHON'] ?? process.env['NO_GO']
     skip(Boolean(lack), lack)
     const {runs, failures} = await search()
     if (failures[0])

@@ -26,12 +26,14 @@ export interface ClientKind {
   readonly canPoll?: boolean
   /** Whether a call publishes nothing after a value that has failed. */
   readonly stopsOnFailure?: boolean
+  /** Whether the values of a call are published concurrently, and so have no order. */
+  readonly isUnordered?: boolean
   readonly start: Start
 }
 
 const pathOf = (relative: string): string => new URL(relative, import.meta.url).pathname
 
-/** The clients of this checkout, or the tarball and the wheel in the folder of a release. */
+/** The clients of this checkout, or the tarball and the wheel in the folder of a release, which has no Go. */
 export async function prepareClients(release: string | undefined): Promise<ClientKind[]> {
   const plugins = release ? [importFrom(find(release, '.tgz'))] : []
   const PYTHONPATH = release ? find(release, '.whl') : pathOf('../../../python/src')
@@ -55,7 +57,16 @@ export async function prepareClients(release: string | undefined): Promise<Clien
       stopsOnFailure: true,
       start: (scope, report, application) => startCli(scope, application.sign({seconds: 3_600}), report),
     },
+    ...(release ? [] : [buildGo()]),
   ]
+}
+
+function buildGo(): ClientKind {
+  const program = join(folderWith(), 'actor')
+  // With the race detector, as in the client's own tests, so that Go compiles its library once for both.
+  execFileSync('go', ['build', '-race', '-o', program, pathOf('actor.go')], {cwd: pathOf('../../../go')})
+  const start = inProcess(program, [], {GORACE: 'halt_on_error=1'})
+  return {name: 'go', lacks: ['history', 'pipe', 'rows', 'presence'], isUnordered: true, start}
 }
 
 function find(folder: string, extension: string): string {

@@ -24,7 +24,10 @@ export async function judgeSafety(
     const {kind, topic, values} = trace.call
     const stored = kind === 'pipe' ? await backend.read(topic) : out
     const [first] = values
-      ? [...(kind === 'pipe' ? ofPipe : ofPublish)(trace, stored), ...ofStoppedWriter(trace, stored, world, client)]
+      ? [
+          ...(kind === 'pipe' ? ofPipe(trace, stored) : ofPublish(trace, stored, client)),
+          ...ofStoppedWriter(trace, stored, world, client),
+        ]
       : [...ofStart(trace, jobs), ...ofReader(trace, world)]
     if (first) breaches.push(`${nameOf(trace)} ${first}`)
   }
@@ -69,6 +72,7 @@ function* ofReader({call: {kind, from}, reports, end}: Trace, {bytes, kept}: Wor
 function* ofPublish(
   {call: {values = [], cancel, blockedValue}, reports, end}: Trace,
   stored: readonly Message[],
+  {isUnordered}: ClientKind,
 ): Generator<string> {
   let lastSeq = 0
   for (const {value} of values) {
@@ -81,7 +85,7 @@ function* ofPublish(
     if (!acknowledged) continue
     if (!seqs[0]) yield `has acknowledged ${label(value)}, which is not stored`
     if (seqs[0] !== acknowledged.seq) yield `has acknowledged ${label(value)} as ${acknowledged.seq}, not as ${seqs[0]}`
-    if (acknowledged.seq < lastSeq) yield `has stored ${label(value)} before an earlier value`
+    if (acknowledged.seq < lastSeq && !isUnordered) yield `has stored ${label(value)} before an earlier value`
     lastSeq = acknowledged.seq
   }
 }
