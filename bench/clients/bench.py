@@ -67,6 +67,7 @@ class Worker:
         command = {
             "typescript": ["node", HERE / f"typescript/{job}.js"],
             "python": [project / "venv/bin/python", HERE / f"python/{job.replace('-', '_')}.py"],
+            "go": [project / "go-worker"],
         }[language]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.process = bench.start(*command, json.dumps(settings), cwd=project, **pipes)
@@ -89,7 +90,7 @@ class Worker:
     def _read(self) -> object:
         line = self.has_answered(ROUND_SECONDS_MAX) and self.process.stdout.readline()
         if not line:
-            raise RuntimeError(f"{self.process.args[1]} has failed or timed out")
+            raise RuntimeError(f"{self.process.args[:-1]} has failed or timed out")
         return json.loads(line)
 
 

@@ -12,19 +12,20 @@ from bench import Row
 
 COLUMNS = "{:<66} {:>9} {:>9}  {:<17} {:>8} {:>9} {:>7}  {}"
 JOBS = sorted(path.stem.replace("_", "-") for path in Path(__file__).with_name("jobs").glob("*.py"))
+# The languages that share jobs. Go has a job of its own.
 LANGUAGES = ["typescript", "python"]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("jobs", nargs="*", metavar="JOB", help=f"default: all of {', '.join(JOBS)}")
-    parser.add_argument("--language", choices=LANGUAGES, help="leave out the other client")
+    parser.add_argument("--language", choices=[*LANGUAGES, "go"], help="leave out the other clients")
     for name in ["--program", "--old-program", "--nats-server", "--installed"]:
         parser.add_argument(name, type=Path, required=True)
     options = parser.parse_args()
     if unknown := set(options.jobs) - set(JOBS):
         parser.error(f"there is no job {unknown.pop()}: choose from {', '.join(JOBS)}")
-    options.languages = [options.language] if options.language else LANGUAGES
+    options.languages = [language for language in LANGUAGES if options.language in (None, language)]
 
     prepare_process()
     print(f"{os.cpu_count()} cores, with a load of {os.getloadavg()[0]:.1f} before the run. Figures are medians.\n")
