@@ -1,11 +1,11 @@
 # The steps of `make verify`, and what each needs first. Each is also a target of its own, and the tests take ARGS.
 
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
-QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python
+QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python check-go
 CRATE_CHECKS := check-lints check-docs
 CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
 CORE_TESTS := test-it test-client old-build old-clients test-python test-browser test-guides test-durability test-upgrade \
-	test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
+	test-go test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
 TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
@@ -70,6 +70,9 @@ check-client: $(INSTALL)
 
 check-python: $(INSTALL)
 	$(STEP) clients/python/check
+
+check-go: $(INSTALL)
+	$(STEP) clients/go/check
 
 check-lints:
 	$(STEP) $(CARGO) clippy --workspace --locked --all-targets -- -D warnings
@@ -143,6 +146,9 @@ test-client: client build
 
 test-python: setup build
 	$(STEP) clients/python/run $(ARGS)
+
+test-go: setup build
+	$(STEP) clients/go/run $(ARGS)
 
 test-balance: client build
 	$(STEP) tests/browser/run balance.test.js
