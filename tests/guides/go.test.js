@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import {readFileSync} from 'node:fs'
 import test from 'node:test'
 
 import {Document} from '../browser/support/document.js'
@@ -21,7 +20,6 @@ const {install, broker, connect, publish, subscribe, prepare, worker, library, r
   ...README.codeBlocks('The webhook', 'go', 'receiver'),
 }
 const {webhookBroker} = Document.of('docs/webhook.md').codeBlocks('', 'sh', 'webhookBroker')
-const PINS = readFileSync(new URL('../../clients/go/tools/go.mod', import.meta.url), 'utf8')
 
 test("every block of the Go client's README has a test", () => {
   assert.deepEqual(README.unusedBlocks(), [])
@@ -37,7 +35,7 @@ test('a project outside the checkout publishes and subscribes', {skip, timeout},
 
 test('workers ship each order once, also two at a time and after a kill', {skip: skip || NO_POSTGRES, timeout}, async (t) => {
   const workspace = await setUp(t, broker)
-  const postgres = await workspace.createDatabase(t, `${pinned(prepare)}${save('main.go', worker)}go build -o worker`)
+  const postgres = await workspace.createDatabase(t, `${prepare}${save('main.go', worker)}go build -o worker`)
   const order = (first, last) =>
     workspace.runInTerminal(`export REPL_TOKEN=$(repl token create --secret-file secret --service --publish orders)
       seq -f '{"value": {"id": %g}}' ${first} ${last} | repl pub orders --jsonl --server http://127.0.0.1:7375`)
@@ -56,7 +54,7 @@ test('workers ship each order once, also two at a time and after a kill', {skip:
 
 test('the receiver takes the webhook, and rejects a request without its signature', {skip, timeout}, async (t) => {
   const workspace = await setUp(t, webhookBroker)
-  const terminal = workspace.runInTerminal(`touch secret\n${pinned(library)}${run(receiver)}`)
+  const terminal = workspace.runInTerminal(`touch secret\n${library}${run(receiver)}`)
   await workspace.runInTerminal('repl pub orders:1 12 --server http://127.0.0.1:7375').waitForSuccess()
   await terminal.waitForOutput('orders:1 12')
   const response = await fetch(`${workspace.pageUrl}/repl`, {method: 'POST', body: '{"messages": []}'})
@@ -87,9 +85,3 @@ async function setUp(t, broker) {
 const save = (name, code) => `cat >${name} <<'END'\n${code}END\n`
 
 const run = (code) => `${save('main.go', code)}go run .`
-
-/** Replaces `go get` with the versions that the setup has downloaded. */
-function pinned(commands) {
-  const flags = [...PINS.matchAll(/^\t(\S+) (v\S+)/gm)].map(([, module, version]) => `-require=${module}@${version}`)
-  return commands.replace(/^go get .*/m, `go mod edit ${flags.join(' ')} && cat /path/to/repl/clients/go/tools/go.sum >>go.sum`)
-}

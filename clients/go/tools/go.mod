@@ -1,4 +1,4 @@
-// Pins staticcheck, and the libraries of the README's examples. The client needs none of them.
+// Pins staticcheck, and the libraries of the README's examples and of docs/workers.md. The client needs none of them.
 module tools
 
 go 1.27

@@ -10,6 +10,7 @@ const TEMPLATES = join(SUITE, 'templates')
 /** SvelteKit and Nuxt, which need a newer Node.js than the other packages. */
 export const KITS = join(SUITE, 'kits')
 const CLIENT = join(SUITE, '../../clients/ts')
+const GO_PINS = join(SUITE, '../../clients/go/tools')
 const INSTALLED_CLIENT = 'node_modules/@repl-broker/client'
 
 /** A copy, so that it imports the project's React. */
@@ -34,6 +35,7 @@ export function withLockedPackages(commands) {
   const template = /--template (\S+)/.exec(commands)?.[1]
   return OFFLINE + replaceNpmInstalls(commands, SUITE, (names) => linkPackages(SUITE, names) + (template ? linkTemplate(template) : ''))
     .replace(/^npm create (?:--yes )?vite@latest (\S+) --/gm, `'${TEMPLATES}/node_modules/.bin/create-vite' $1`)
+    .replace(/^go get github\.com\/.*/gm, requireGoPins)
     .replace(/^mvn /gm, '$&--offline -Dmaven.repo.local="$MAVEN_REPOSITORY" ')
     .replace(/^python3 -m venv \.venv/gm, '$& --without-pip')
     .replace(/^(\.venv\/bin\/)?pip install/gm, `"$SDKS_VENV/bin/python" '${SUITE}support/link_packages.py' .venv`)
@@ -64,6 +66,13 @@ function replaceNpmInstalls(commands, project, install) {
       return name
     }))
   })
+}
+
+/** The commands that add the Go modules that `setup` has downloaded to a project. */
+function requireGoPins() {
+  const pins = readFileSync(join(GO_PINS, 'go.mod'), 'utf8').matchAll(/^\t(\S+) (v\S+)/gm)
+  const flags = [...pins].map(([, module, version]) => `-require=${module}@${version}`)
+  return `go mod edit ${flags.join(' ')} && cat '${GO_PINS}/go.sum' >>go.sum`
 }
 
 function linkTemplate(name) {

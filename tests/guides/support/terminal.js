@@ -15,6 +15,7 @@ export class Terminal {
   /** @type {Promise<number | null>} */
   #exitCode
   #isClosed = false
+  #isPaused = false
   #changes = new EventEmitter()
 
   /**
@@ -59,12 +60,25 @@ export class Terminal {
     this.#process.kill('SIGTERM')
   }
 
+  /** Freezes all processes of the terminal. */
+  pause() {
+    process.kill(-this.#process.pid, 'SIGSTOP')
+    this.#isPaused = true
+  }
+
+  resume() {
+    process.kill(-this.#process.pid, 'SIGCONT')
+    this.#isPaused = false
+  }
+
   async waitForExit() {
     await this.#exitCode
   }
 
   async close() {
     this.#process.stdin.destroy()
+    // The watchdog is frozen too.
+    if (this.#isPaused) this.resume()
     await this.#exitCode
   }
 }
