@@ -70,6 +70,7 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     await tab.getByRole('button', {name: 'Sign out'}).click()
     await ada.getByLabel('Name').waitFor()
     await shows(ada, [])
+    assert.deepEqual((await ada.pageErrors()).filter(({name}) => name === 'TypeError'), [])
   })
 
   await t.test('its test passes, and fails once tokens allow all companies', async () => {
