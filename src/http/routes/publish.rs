@@ -295,7 +295,7 @@ pub(super) async fn read_lines(app: &App, parts: &Parts, body: Body) -> Result<B
         return Err(body::unsupported_media_type(NDJSON));
     }
     if idempotency_key(&parts.headers)?.is_some() {
-        let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
+        let detail = "Give each message a `key` instead of sending an Idempotency-Key header.";
         return Err(Problem::new(ErrorCode::InvalidKey, detail));
     }
     body::read(body, BATCH_BYTES_MAX, || access::recheck_credential(app, parts)).await
