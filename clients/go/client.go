@@ -79,6 +79,7 @@ func New(config Config) (*Client, error) {
 		Proxy:               http.ProxyFromEnvironment,
 		TLSHandshakeTimeout: config.Timeout,
 		ForceAttemptHTTP2:   true,
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: config.Timeout, PingTimeout: config.Timeout},
 		MaxIdleConnsPerHost: requestsMax,
 		IdleConnTimeout:     time.Minute,
 		DisableCompression:  true, // A proxy that compresses a stream also buffers it.

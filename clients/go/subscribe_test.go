@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -68,6 +71,24 @@ func TestSubscribe(t *testing.T) {
 		b := &batch{topic: "odd", lines: [][]byte{[]byte(`{"value":` + value + `}`)}, calledAt: time.Now()}
 		check(t, client.post(ctx, b))
 		expect(t, take(client.Subscribe(ctx, fromEarliest("odd")), 1)[0] == value, true)
+	})
+
+	t.Run("it works over HTTP/2 with your HTTP client, whose timeout it ignores", func(t *testing.T) {
+		proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(node.URL)))
+		proxy.Transport = &http.Transport{DisableKeepAlives: true}
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			expect(t, r.ProtoMajor, 2)
+			proxy.ServeHTTP(w, r)
+		}))
+		server.EnableHTTP2 = true
+		server.StartTLS()
+		defer server.Close()
+
+		server.Client().Timeout = time.Nanosecond
+		secure := connect(t, Config{URLs: []string{server.URL}, HTTPClient: server.Client()})
+		messages := secure.Subscribe(ctx, Subscription{Topics: []string{"h2"}})
+		publishValues(t, secure, "h2", 1, 2)
+		expect(t, take(messages, 2), "[1 2]")
 	})
 
 	t.Run("a mistake or a cancellation is the last item", func(t *testing.T) {
