@@ -140,6 +140,7 @@ const ELSEWHERE = [
   ['docs/outbox.md', undefined, 'sql', 'tests/guides'],
   ['docs/webhook.md', undefined, 'sh', 'tests/guides'],
   ['docs/webhook.md', undefined, 'js', 'tests/guides'],
+  ...['sh', 'yaml', 'js'].map((language) => ['docs/workers.md', undefined, language, 'tests/guides']),
   ['docs/backends.md', undefined, 'sh', 'tests/guides'],
   ...readdirSync(new URL('docs/frameworks', ROOT)).map((page) => [`docs/frameworks/${page}`, undefined, 'sh', 'tests/guides']),
   ['docs/performance.md', '', 'sh', 'measures for minutes'],
