@@ -1,9 +1,11 @@
 // A page of history doesn't say whether messages before it are gone. The beginning of a stream does.
 import {connect} from './connection.js'
-import type {Cursor} from './cursor.js'
+import {isAfter, type Cursor} from './cursor.js'
 import {parse} from './dispatcher.js'
+import {RefusedError} from './error.js'
 import type {send} from './http.js'
-import type {Gap} from './message.js'
+import type {Gap, Message} from './message.js'
+import {topicPath} from './publish.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import type {AnyClient, RequestOptions} from './topics.js'
 
@@ -14,10 +16,22 @@ export async function probeGap(
   after: Cursor,
   options: RequestOptions,
 ): Promise<Gap | undefined> {
-  // With `match`, the user doesn't become a member of the topic. With `wait`, a proxy that buffers passes the response.
-  const path = `/sse?${new URLSearchParams({match: topic, after, wait: '0s'})}`
-  const {body} = await client.request({path, topics: [topic], send: readUntilGap, ...options})
-  return body as Gap | undefined
+  // A topic loses its oldest messages first. That usually saves the stream, which counts towards the user's limit.
+  const {body} = await client.request({path: `${topicPath(topic)}/messages?limit=1`, expects: 'messages', ...options})
+  const [oldest] = (body as {messages: Message[]}).messages
+  if (oldest && !isAfter(oldest.id, after)) return undefined
+
+  // With `wait`, a proxy that buffers passes the response.
+  const poll = async (selector: 'match' | 'topic'): Promise<Gap | undefined> => {
+    const path = `/sse?${new URLSearchParams({[selector]: topic, after, wait: '0s'})}`
+    return (await client.request({path, topics: [topic], send: readUntilGap, ...options})).body as Gap | undefined
+  }
+
+  // With `match`, the user doesn't become a member of the topic. But an application's permission check may need `topic`.
+  if (topic.includes('*')) return poll('topic')
+  return poll('match').catch((error: unknown) =>
+    error instanceof RefusedError ? poll('topic') : Promise.reject(error),
+  )
 }
 
 /** Reads a poll up to its first gap or message. The response's body is that gap. */

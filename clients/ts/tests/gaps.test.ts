@@ -1,3 +1,7 @@
+import {once} from 'node:events'
+import {createServer} from 'node:http'
+import type {AddressInfo} from 'node:net'
+
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
 import {
@@ -13,6 +17,7 @@ import {
 import {createForwardingList} from '../src/react/message-list.js'
 import {createMessageStore} from '../src/react/message-store.js'
 import {startNode, until} from './support/cluster.js'
+import {startFirewall} from './support/firewall.js'
 
 const GAP = {code: 'gap', message: expect.stringContaining('ignoreGaps')}
 
@@ -125,5 +130,47 @@ describe('history', () => {
       await publish(client, 6, 7)
     }
     expect(await read(jobs)).toMatchObject([GAP])
+  })
+
+  test('opens no stream while the topic reaches back to its cursor', async () => {
+    const gateway = await startFirewall(
+      (await startNode('--auto-create')).url,
+      ({url}) => url?.startsWith('/sse') && 404,
+    )
+    const client = createClient({url: gateway.url})
+    const [after = ''] = await publish(client, 0, 1, 2)
+
+    expect(await read(history(client, 'jobs', {after}))).toEqual([1, 2])
+    expect(gateway.rejections).toBe(0)
+  })
+
+  test.for(['jobs*', 'jobs:*'])('takes the name %s literally', async (topic) => {
+    const client = createClient({url: (await startNode('--auto-create', '--max-messages', '1')).url})
+    const {id: after} = await client.publish(topic, 0)
+    await Promise.all([0, 1].map((value) => client.publish('jobs:other', value)))
+
+    await client.publish(topic, 1)
+    expect(await read(history(client, topic, {after}))).toEqual([1])
+    await client.publish(topic, 2)
+    expect(await read(history(client, topic, {after}))).toMatchObject([GAP])
+  })
+
+  test('works with a session check that reads the topic from the URL', async () => {
+    const application = createServer(({headers}, response) => {
+      const topics = /(?:\/topics\/|topic=)(\w+)/.exec(`${headers['x-original-uri']}`)?.slice(1)
+      const repl = {publish: topics, subscribe: topics}
+      response.end(JSON.stringify({sub: 'ada', exp: Date.now() / 1_000 + 300, repl}))
+    })
+    await once(application.listen(0, '127.0.0.1'), 'listening')
+    onTestFinished(() => application.close().closeAllConnections())
+    const authUrl = `http://127.0.0.1:${(application.address() as AddressInfo).port}`
+    const auth = ['--auth-url', authUrl, '--auth-header', 'X-Original-URI']
+    const node = await startNode('--auto-create', '--max-messages', '1', ...auth)
+    const proxy = await startFirewall(node.url, ({headers, url}) => void (headers['x-original-uri'] = url))
+    const client = createClient({url: proxy.url})
+    const [first = '', second = ''] = await publish(client, 0, 1, 2)
+
+    expect(await read(history(client, 'jobs', {after: second}))).toEqual([2])
+    expect(await read(history(client, 'jobs', {after: first}))).toMatchObject([GAP])
   })
 })
