@@ -70,6 +70,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("model-answers", "Streaming LLM responses", "docs/answers.md"),
             page!("outbox", "PostgreSQL outbox", "docs/outbox.md"),
             page!("webhook", "Webhook", "docs/webhook.md"),
+            page!("workers", "Workers", "docs/workers.md"),
             page!("testing", "Test your application", "docs/testing.md"),
             page!("debugging", "Troubleshooting", "docs/debugging.md"),
         ],
