@@ -43,6 +43,12 @@ impl SettingsChange {
         self.retention.max_age_seconds = self.retention.max_age_seconds.or(self.implied_max_age(default));
     }
 
+    /// This change without its maximum age, if its expiry [implies](Self::implied_max_age) the same one.
+    pub(crate) fn without_implied_max_age(&self, default: Retention) -> Self {
+        let without = Self { retention: RetentionChange { max_age_seconds: None, ..self.retention }, ..self.clone() };
+        if without.implied_max_age(default) == self.retention.max_age_seconds { without } else { self.clone() }
+    }
+
     /// The settings after the change.
     pub(crate) fn applied_to(&self, settings: &TopicSettings) -> TopicSettings {
         TopicSettings {

@@ -122,7 +122,7 @@ impl DeclaredPolicyWriter {
 
         writer.write(&Command::SetPolicy { pattern: pattern.clone(), policy: policy.clone() }, deadline).await?;
         info!(pattern = pattern.as_str(), "set a declared policy");
-        policy_drift::warn_if_topics_differ(&self.consensus, &self.settings.policies, pattern, policy).await;
+        policy_drift::warn_if_topics_differ(&self.consensus, &self.settings, pattern, policy).await;
         Ok(())
     }
 }

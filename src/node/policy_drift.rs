@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 use tokio::task::yield_now;
 use tracing::warn;
 
+use super::NodeSettings;
 use crate::consensus::Consensus;
-use crate::domain::{DeclaredPolicies, EndPermission, Expiry, Pattern, SettingsChange, TopicName, TopicPolicy};
+use crate::domain::{EndPermission, Expiry, Pattern, SettingsChange, TopicName, TopicPolicy};
 use crate::state::{Machine, Search};
 
 /// Bounds the search for a topic that doesn't follow a policy, since it delays the response.
@@ -17,17 +18,20 @@ const SEARCH_STEPS_MAX: usize = 100;
 /// returns its text. The search stops after [`SEARCH_STEPS_MAX`] steps, so it may miss such a topic.
 pub(super) async fn warn_if_topics_differ(
     consensus: &Consensus,
-    declared: &DeclaredPolicies,
+    settings: &NodeSettings,
     pattern: &Pattern,
     policy: &TopicPolicy,
 ) -> Option<String> {
     // Declared policies are set one at a time, so the state may lack some of them.
     let stored = consensus.replica().read(Machine::policy_rows).into_iter().map(|row| row.pattern);
     let overrides = |other: &Pattern| other.intersection(pattern).is_some() && other.cmp_specificity(pattern).is_lt();
-    let more_specific: Vec<Pattern> = stored.chain(declared.keys().cloned()).filter(overrides).collect();
+    let more_specific: Vec<Pattern> = stored.chain(settings.policies.keys().cloned()).filter(overrides).collect();
 
-    let topic = first_differing_topic(consensus, pattern, &more_specific, policy).await?;
-    let options = cli_options_for(&policy.settings);
+    // The advised expiry implies this age too, but spares a topic that has its own.
+    let change = policy.settings.without_implied_max_age(settings.new_topics.retention);
+
+    let topic = first_differing_topic(consensus, pattern, &more_specific, &change).await?;
+    let options = cli_options_for(&change);
     let advice = match more_specific.first() {
         None => format!("To update them, run `repl topic set --match {} {options}`.", shell_quoted(pattern.as_str())),
         Some(other) => format!(
@@ -46,7 +50,7 @@ async fn first_differing_topic(
     consensus: &Consensus,
     pattern: &Pattern,
     more_specific: &[Pattern],
-    policy: &TopicPolicy,
+    change: &SettingsChange,
 ) -> Option<TopicName> {
     let mut search = Search::new([pattern.clone()]);
     let mut found = None;
@@ -54,7 +58,7 @@ async fn first_differing_topic(
         consensus.replica().read(|machine| {
             search.step(machine, |name| {
                 let settings = machine.topic_info(name).map(|topic| topic.settings);
-                let differs = settings.is_some_and(|settings| policy.settings.applied_to(&settings) != settings);
+                let differs = settings.is_some_and(|settings| change.applied_to(&settings) != settings);
                 if differs && !more_specific.iter().any(|other| other.matches(name)) {
                     found = Some(name.clone());
                     return ControlFlow::Break(());

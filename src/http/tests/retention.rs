@@ -65,3 +65,18 @@ async fn the_advice_for_existing_topics_spares_those_of_a_more_specific_policy()
         "{warning}"
     );
 }
+
+#[tokio::test]
+async fn the_advice_for_an_expiry_raises_the_default_age_and_cuts_no_other() {
+    let api = Api::with_topics(&["room:plain"]).await;
+    let age = async |path: &str| api.get(path).await.at("/retention/maxAgeSeconds");
+    let expiry = json!({ "expireAfterSeconds": 7 * DAY }).to_string();
+    api.post("/topics", json!({ "name": "room:own", "retention": { "maxAgeSeconds": 365 * DAY } }).to_string()).await;
+
+    let warning = api.put("/policies/room:*", expiry.clone()).await.at("/warning").to_string();
+    assert!(warning.contains("`repl topic set --match 'room:*' --expire-after 604800s`"), "{warning}");
+
+    assert_eq!(api.patch("/topics?match=room:*", expiry).await.code(), "");
+    assert_eq!(age("/topics/room:plain").await, 7 * DAY);
+    assert_eq!(age("/topics/room:own").await, 365 * DAY);
+}
