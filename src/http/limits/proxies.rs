@@ -71,15 +71,15 @@ impl Proxies {
             }
             ForwardedClient::Absent => {
                 // A request without any of the usual forwarding headers is the proxy's own, such as a health check.
-                let names_client = || FORWARDING_HEADERS.into_iter().any(|name| headers.contains_key(name));
+                let names_client = FORWARDING_HEADERS.into_iter().any(|name| headers.contains_key(name));
                 if let Some(header) = &self.header
-                    && names_client()
+                    && names_client
                 {
                     MISSING_HEADER_WARNING.call_once(|| {
                         warn!(client = %peer, header, "a forwarded request lacks the --trusted-proxy-header: not limiting it by address");
                     });
                 }
-                peer
+                Remote { is_forwarded: names_client, ..peer }
             }
             // Requests from unknown clients share the limits of the proxy's address.
             ForwardedClient::Unknown => {
@@ -251,6 +251,22 @@ mod tests {
         ] {
             assert_eq!(client_by(header, "10.0.0.1:7", &lines), expected, "{header:?}");
             assert_eq!(client_by(header, "192.0.2.9:7", &lines), "192.0.2.9:7", "{header:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_is_forwarded_if_a_trusted_proxy_names_a_client_in_any_usual_header() {
+        let proxies = Proxies::new(vec!["10.0.0.0/8".parse().expect("a network")], None);
+        for (peer, name, expected) in [
+            ("10.0.0.1:7", X_FORWARDED_FOR, true),
+            ("10.0.0.1:7", "x-real-ip", true),
+            ("10.0.0.1:7", "user-agent", false),
+            ("192.0.2.9:7", X_FORWARDED_FOR, false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(name, HeaderValue::from_static("192.0.2.1"));
+            let client = proxies.client(proxies.remote(peer.parse().expect("an address")), &headers);
+            assert_eq!(client.is_forwarded, expected, "{peer}: {name}");
         }
     }
 
