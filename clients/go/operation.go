@@ -19,7 +19,7 @@ const (
 // An operation is a call's series of attempts: which node each goes to, with which token, and when.
 type operation struct {
 	*Client
-	ctx         context.Context
+	caller, ctx context.Context // ctx also ends at Close and with giveUp.
 	isStream    bool
 	giveUp      *time.Timer   // Ends a request whose context has no deadline.
 	nodeTimeout time.Duration // Keeps one silent node from using up a deadline.
@@ -39,12 +39,12 @@ type operation struct {
 }
 
 // run repeats send until it succeeds or is rejected, or the call is interrupted. A stream has no calledAt.
-func (c *Client) run(ctx context.Context, calledAt time.Time, send func(*operation) *Error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+func (c *Client) run(caller context.Context, calledAt time.Time, send func(*operation) *Error) error {
+	ctx, cancel := context.WithCancelCause(caller)
 	defer cancel(nil)
 	defer context.AfterFunc(c.lifetime, func() { cancel(ErrClosed) })()
 
-	o := &operation{Client: c, ctx: ctx, isStream: calledAt.IsZero(), nodeTimeout: math.MaxInt64}
+	o := &operation{Client: c, caller: caller, ctx: ctx, isStream: calledAt.IsZero(), nodeTimeout: math.MaxInt64}
 	if deadline, ok := ctx.Deadline(); ok && len(c.urls) > 1 {
 		o.nodeTimeout = time.Until(deadline) / 2
 	} else if !ok && !o.isStream {
@@ -168,8 +168,10 @@ func (o *operation) renewToken() {
 }
 
 // interruption returns why the operation must end, or nil. Close counts at once, although it cancels ctx a moment later.
+// The cause of the caller's context is left out: in an errgroup it is another call's error, such as a rejection.
 func (o *operation) interruption() error {
-	return cmp.Or(context.Cause(o.lifetime), context.Cause(o.ctx))
+	cause := context.Cause(o.ctx) // Read first, since the caller's context ends first.
+	return cmp.Or(context.Cause(o.lifetime), o.caller.Err(), cause)
 }
 
 func sleep(ctx context.Context, duration time.Duration) {

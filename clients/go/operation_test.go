@@ -54,6 +54,21 @@ func TestRetries(t *testing.T) {
 		expect(t, []any{time.Since(began), errors.Is(err, context.DeadlineExceeded), errors.Is(err, Code("no-leader")), errors.Is(err, ErrRejected)}, "[30s true true false]")
 	})
 
+	simulate(t, "a cancelled call doesn't take another call's error from its context", func(t *testing.T) {
+		client := mock(t, Config{}, silence)
+		ctx, cancel := context.WithCancelCause(t.Context())
+		time.AfterFunc(time.Second, func() { cancel(ErrRejected) }) // As an errgroup does.
+		var calls sync.WaitGroup
+		for range 3 { // One is sent alone, and two share a request.
+			calls.Go(func() {
+				_, err := client.Publish(ctx, "a", 1)
+				expect(t, err, context.Canceled)
+			})
+		}
+		expect(t, take(client.Subscribe(ctx, fromEarliest("a")), 2), []error{context.Canceled})
+		calls.Wait()
+	})
+
 	simulate(t, "a wait for the rate limit doesn't count, and its retry has no age", func(t *testing.T) {
 		began := time.Now()
 		client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {

@@ -45,7 +45,7 @@ func (c *Client) publish(ctx context.Context, b *batch) error {
 		select {
 		case <-g.done:
 		case <-ctx.Done():
-			return context.Cause(ctx)
+			return ctx.Err()
 		}
 	}
 	if b.acks != nil {
