@@ -3,6 +3,7 @@ package repl
 import (
 	"cmp"
 	"context"
+	jsonv1 "encoding/json"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"errors"
@@ -41,7 +42,7 @@ var lenient = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.Allo
 
 // Decode unmarshals the message's value. As in encoding/json, names match fields in any case.
 func (m *Message) Decode(into any) error {
-	return json.Unmarshal(m.Value, into, lenient, json.MatchCaseInsensitiveNames(true))
+	return json.Unmarshal(m.Value, into, lenient, json.MatchCaseInsensitiveNames(true), jsonv1.MatchCaseSensitiveDelimiter(true))
 }
 
 // Subscribe returns the messages of a subscription, once and in order. It connects when the loop begins, resumes on

@@ -108,6 +108,12 @@ func TestSubscribe(t *testing.T) {
 	})
 }
 
+func TestDecodeIgnoresCaseButNotUnderscores(t *testing.T) {
+	var order struct{ ID int }
+	check(t, (&Message{Value: []byte(`{"id": 1, "_id": 2}`)}).Decode(&order))
+	expect(t, order.ID, 1)
+}
+
 func TestMessagesArriveOnceAndInOrderWhenTheLeaderIsKilled(t *testing.T) {
 	t.Parallel()
 	leader := startNode(t, "--bootstrap", "--auto-create")
