@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// ErrRejected means that the broker or a proxy has rejected the request, and that a retry can't help.
+// ErrRejected means that the client, the broker or a proxy has rejected the request, and that a retry can't help.
 var ErrRejected = errors.New("repl: rejected")
 
 // ErrClosed means that [Client.Close] was called.

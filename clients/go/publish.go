@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json/v2"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -83,7 +82,7 @@ func newBatch(messages []NewMessage) (*batch, error) {
 		}
 		switch message.Value.(type) {
 		case NewMessage, *NewMessage, []NewMessage:
-			return nil, errors.New("repl: a NewMessage is not a value: pass it to PublishMessage or PublishAll")
+			return nil, fmt.Errorf("%w: a NewMessage is not a value: pass it to PublishMessage or PublishAll", ErrRejected)
 		}
 		if b.topic != "" {
 			message.Topic = ""
@@ -94,7 +93,7 @@ func newBatch(messages []NewMessage) (*batch, error) {
 		// Maps are sorted, since the broker rejects a key that comes again with other bytes.
 		line, err := json.Marshal(&message, json.Deterministic(true))
 		if err != nil {
-			return nil, fmt.Errorf("repl: the message has no JSON form: %w", err)
+			return nil, fmt.Errorf("%w: the message has no JSON form: %w", ErrRejected, err)
 		}
 		b.lines = append(b.lines, line)
 	}

@@ -48,8 +48,8 @@ func TestPublish(t *testing.T) {
 
 	t.Run("nothing is sent that would be stored as something else, or after a cancellation", func(t *testing.T) {
 		for _, value := range []any{math.NaN(), "\xff", errors.New("no fields"), make(chan int), NewMessage{}, jsontext.Value("{")} {
-			if _, err := client.Publish(ctx, "values", value); err == nil {
-				t.Errorf("%#v is acknowledged", value)
+			if _, err := client.Publish(ctx, "values", value); !errors.Is(err, ErrRejected) {
+				t.Errorf("%#v is not rejected: %v", value, err)
 			}
 		}
 		cancelled, cancel := context.WithCancel(ctx)
@@ -69,6 +69,7 @@ func TestPublish(t *testing.T) {
 		for _, name := range []string{"", "..", "\xff", "repl.x"} {
 			_, err := client.Publish(ctx, name, 1)
 			expect(t, errors.Is(err, Code("invalid-topic-name")) && errors.Is(err, ErrRejected), true)
+			expect(t, errors.Is(client.CreateTopic(ctx, name, TopicConfig{}), ErrRejected), true)
 		}
 	})
 

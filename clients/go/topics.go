@@ -1,6 +1,7 @@
 package repl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json/v2"
 	"errors"
@@ -38,7 +39,7 @@ type retention struct {
 func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfig) error {
 	limits := retention{config.MaxMessages, config.MaxBytes, math.Ceil(config.MaxAge.Seconds())}
 	body, err := json.Marshal(topicBody{name, limits, math.Ceil(config.ExpireAfter.Seconds())})
-	if err == nil {
+	if err = cmp.Or(checkName(name), err); err == nil {
 		_, err = c.fetchTopic(ctx, request{"POST", "/topics", "application/json", body})
 	}
 	return err
