@@ -43,19 +43,18 @@ export function createRowTable<Row>(
   /** The last versions of deleted rows, oldest deletion first. */
   const tombstones = new Map<string, number | string>()
 
-  const tryVersion = (row: unknown): number | string | undefined => {
+  /**
+   * `version` may throw, or make up a version as `Number` and `?? 0` do, if it reads a field that is missing, or a null
+   * for which it tries no other field.
+   */
+  const ownVersion = (row: Row): number | string | undefined => {
+    const reads: unknown[] = []
     try {
-      return version?.(row as Row) ?? undefined
+      const result = version?.(recordReads(Object(row), reads) as Row)
+      return reads.includes(undefined) || reads.at(-1) === null || Number.isNaN(result) ? undefined : result
     } catch {
       return undefined
     }
-  }
-
-  /** If its field is missing or null, `version` may throw or make up a version, as `Number` and `?? 0` do. */
-  const ownVersion = (row: Row): number | string | undefined => {
-    const fields = Object.entries(Object(row)).filter(([, value]) => value !== null)
-    const isMadeUp = Object.is(tryVersion(Object.fromEntries(fields)), tryVersion({}))
-    return isMadeUp ? undefined : tryVersion(row)
   }
 
   const isOutdated = ({id, row, isDeletion, transaction}: Change<Row>): boolean => {
@@ -91,4 +90,15 @@ export function createRowTable<Row>(
       return visibility
     },
   }
+}
+
+/** Returns a view of an object that appends the value of each field that is read to `reads`, also in nested objects. */
+function recordReads(object: object, reads: unknown[]): object {
+  return new Proxy(object, {
+    get(target, name) {
+      const value: unknown = Reflect.get(target, name)
+      reads.push(value)
+      return value?.constructor === Object ? recordReads(value, reads) : value
+    },
+  })
 }

@@ -136,6 +136,42 @@ test.for<(job: Job) => number | string>([
   }
 })
 
+interface Entry {
+  readonly id: string
+  readonly sys: {readonly id: string; readonly version?: number}
+  readonly createdAt?: number
+  readonly updatedAt?: number | null
+}
+
+/** Applies a deletion and then an update to a table with version 5, and returns its size after each. */
+function deleteAndUpdate(version: (entry: Entry) => unknown, deleted: Entry, updated: Entry): number[] {
+  const loaded = {id: '1', sys: {id: '1', version: 5}, updatedAt: 5}
+  const table = createRowTable<Entry>([loaded], (entry) => entry.id, version as (entry: Entry) => number)
+  return [deleted, updated].map((row) => {
+    table.apply({id: '1', row, isDeletion: row === deleted, transaction: undefined})
+    return table.rows.size
+  })
+}
+
+test.for<(entry: Entry) => unknown>([
+  (entry) => Number(entry.sys.version),
+  (entry) => entry.sys.version ?? 0,
+  (entry) => entry.updatedAt ?? entry.id,
+  (entry) => `${entry.updatedAt}/${entry.id}`,
+  (entry) => new Date(entry.updatedAt as number),
+])('a key is no version, even if `version` reads it or the object around it: %#', (version) => {
+  const key = {id: '1', sys: {id: '1'}}
+  expect(deleteAndUpdate(version, key, {id: '1', sys: {id: '1', version: 1}, updatedAt: 1})).toEqual([0, 1])
+})
+
+test.for<(entry: Entry) => unknown>([(entry) => entry.sys.version, (entry) => entry.updatedAt ?? entry.createdAt])(
+  'a version may be nested, or stand in for a null: %#',
+  (version) => {
+    const entry = {id: '1', sys: {id: '1', version: 6}, createdAt: 6, updatedAt: null}
+    expect(deleteAndUpdate(version, entry, {...entry})).toEqual([0, 0])
+  },
+)
+
 test('a list remembers only its last 10,000 deletions', () => {
   const table = createRowTable<Job>(
     [],
