@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use crate::domain::{EndPermission, Ending, Expiry, Retention, RetentionChange, TopicName};
 
 /// The permission required to end a topic, that is, to close it by publishing a final message with `"end": true`.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = EndPermission)]
 pub(crate) enum EndPermissionBody {
@@ -17,6 +17,17 @@ pub(crate) enum EndPermissionBody {
 impl EndPermissionBody {
     pub(crate) fn unless_default(end: EndPermission) -> Option<Self> {
         (end == EndPermission::Manage).then_some(Self::Manage)
+    }
+}
+
+/// A derived implementation would report a number as malformed JSON, without the field's name.
+impl<'de> Deserialize<'de> for EndPermissionBody {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match String::deserialize(deserializer)?.as_str() {
+            "publish" => Ok(Self::Publish),
+            "manage" => Ok(Self::Manage),
+            other => Err(serde::de::Error::unknown_variant(other, &["publish", "manage"])),
+        }
     }
 }
 

@@ -100,10 +100,10 @@ struct RightsClaim {
     publish: List,
     subscribe: List,
     manage: List,
-    admin: bool,
+    admin: Option<bool>,
     presence: List,
-    service: bool,
-    lift: bool,
+    service: Option<bool>,
+    lift: Option<bool>,
     /// User data that others see in presence lists.
     data: Option<Box<RawValue>>,
 }
@@ -161,6 +161,8 @@ impl Claims {
             rights.subscribe.extend(pattern("inbox:{sub}", self.sub.as_deref()));
         }
 
+        let is_service = self.repl.service.unwrap_or_default();
+        let is_backend = is_service || rights.admin || !self.is_personal;
         Ok(Credential {
             rights,
             data: self.repl.data(),
@@ -172,13 +174,13 @@ impl Claims {
                 ticket: None,
             },
             expires_at: Some(expires_at),
-            is_service: self.repl.service,
+            is_service,
             is_personal: self.is_personal,
-            may_lift: self.repl.lift,
+            may_lift: self.repl.lift.unwrap_or_default(),
             key: None,
             inbox_right_index,
             has_template_rights: false,
-            is_backend: self.repl.service || self.repl.admin || !self.is_personal,
+            is_backend,
             guest_publish_count: 0,
         })
     }
@@ -204,7 +206,7 @@ impl RightsClaim {
             publish: patterns(&self.publish)?,
             subscribe: patterns(&self.subscribe)?,
             manage: patterns(&self.manage)?,
-            admin: self.admin,
+            admin: self.admin.unwrap_or_default(),
             presence: patterns(&self.presence)?,
         })
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::domain::Timestamp;
+use crate::domain::{NamingFields, Timestamp};
 
 /// How much of a claim an error quotes.
 const QUOTED_CHARS_MAX: usize = 80;
@@ -82,7 +82,7 @@ impl RawClaims {
     }
 
     fn parse<T: DeserializeOwned>(&self, name: &str, json: &str) -> Result<Option<T>, BadClaim> {
-        serde_json::from_str(json).map_err(|error| {
+        serde_json::from_str(json).map(|NamingFields(claim)| claim).map_err(|error| {
             let location = format!(" at line {} column {}", error.line(), error.column());
             self.bad_claim(name, &error.to_string().replace(&location, ""))
         })

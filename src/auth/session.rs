@@ -121,7 +121,11 @@ mod tests {
             (r#"{"sub":"","exp":1800000060}"#, r#"`sub` is "": "#),
             (r#"{"exp":1800000060,"repl":["news"]}"#, r#"`repl` is ["news"]: expected an object"#),
             (r#"{"exp":1800000060,"repl":{"read":[]}}"#, r#"`repl` is {"read":[]}: unknown field `read`"#),
-            (r#"{"exp":1800000060,"repl":{"publish":{"a":"b"}}}"#, r#"`repl` is {"publish":{"a":"b"}}: invalid type"#),
+            (
+                r#"{"exp":1800000060,"repl":{"publish":{"a":"b"}}}"#,
+                r#"`repl` is {"publish":{"a":"b"}}: `publish`: invalid type"#,
+            ),
+            (r#"{"exp":1800000060,"repl":{"admin":"yes"}}"#, r#"`repl` is {"admin":"yes"}: `admin`: invalid type"#),
             ("<!DOCTYPE html>", "the response is not a JSON object"),
         ] {
             assert!(check(json).starts_with(expected), "{json}: {}", check(json));

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
 /// A JSON text without insignificant whitespace, and thus without line breaks: it fits in one `data:` line. Otherwise it is
@@ -92,6 +92,24 @@ impl fmt::Debug for JsonText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Keeps payloads out of logs.
         write!(f, "JsonText({} bytes)", self.0.len())
+    }
+}
+
+/// Deserializes like `T`, but an error names the wrong field, such as `retention.maxBytes`.
+#[derive(Debug)]
+pub(crate) struct NamingFields<T>(pub(crate) T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for NamingFields<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        serde_path_to_error::deserialize(deserializer).map(Self).map_err(|error| {
+            let text = error.inner().to_string();
+            match error.path().iter().next_back() {
+                Some(field) if !text.contains(&format!("`{field}`")) => {
+                    D::Error::custom(format!("`{}`: {text}", error.path()))
+                }
+                Some(_) | None => error.into_inner(),
+            }
+        })
     }
 }
 

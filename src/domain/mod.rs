@@ -57,7 +57,7 @@ pub(crate) use clock_offset::ClockOffset;
 pub(crate) use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId};
 pub(crate) use ids::{Position, Seq, WriterSeq};
-pub(crate) use json::{JsonError, JsonText, json_error};
+pub(crate) use json::{JsonError, JsonText, NamingFields, json_error};
 pub(crate) use lookup_hash::lookup_hash;
 pub(crate) use majority::majority;
 pub(crate) use message::{

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ErrorCode, Problem};
 use crate::api::Object;
+use crate::domain::NamingFields;
 use crate::text;
 
 /// The time allowed for each [`BYTES_PER_READ_TIMEOUT`] of a request body. A slow link can thus upload a body of any
@@ -68,7 +69,10 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
             format!("Byte {byte} is not valid UTF-8. Send the body as UTF-8, not in an encoding such as Windows-1252.");
         return Err(Problem::new(ErrorCode::MalformedJson, detail));
     }
-    Err(error.into())
+
+    // Keeping track of the current field allocates, so only a rejected body is parsed that way.
+    let named = if error.is_data() { serde_json::from_slice::<NamingFields<Object<T>>>(text).err() } else { None };
+    Err(named.unwrap_or(error).into())
 }
 
 /// The media type of a body, without parameters and in lower case; empty if there is none.

@@ -278,6 +278,19 @@ fn a_wrong_audience_or_issuer_is_refused() {
 }
 
 #[test]
+fn a_null_claim_counts_as_absent() {
+    let nulls = |names: &str| names.split(' ').map(|name| (name.to_owned(), Value::Null)).collect::<Value>();
+    let mut claims = nulls("nbf iat iss jti aud");
+    claims["exp"] = json!(NOW_SECONDS + 60);
+    claims["sub"] = json!("ada");
+    claims["repl"] = nulls("publish subscribe manage presence admin service lift data");
+
+    let credential = hmac_verifier().verify(&sign(&claims), now()).expect("a valid token");
+    assert!(credential.rights.is_empty());
+    assert_eq!([credential.is_service, credential.is_backend, credential.may_lift], [false; 3]);
+}
+
+#[test]
 fn a_token_with_an_invalid_claim_is_refused() {
     let rights = |rights: Value| verify(&json!({ "exp": NOW_SECONDS + 60, "sub": "ada", "repl": rights }));
     assert_eq!(rights(json!({ "publish": ["a"], "subscribe": ["inbox:{sub}"], "manage": [], "admin": true })), Ok(()));

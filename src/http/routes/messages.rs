@@ -50,8 +50,7 @@ pub(crate) struct LineBody<'a> {
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of its topic. If so, no later line of the request may publish to that topic.
-    #[serde(default)]
-    end: bool,
+    end: Option<bool>,
     /// An idempotency key. Keys are scoped to their topic.
     #[serde(borrow, default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]

@@ -65,8 +65,7 @@ pub(crate) struct MessageBody<'a> {
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
     /// set `end`. It needs the `manage` permission, or a backend's token. For a user's inbox (`inbox:USER`), or a
     /// topic whose `endPermission` is `manage`, a backend needs that permission too.
-    #[serde(default)]
-    pub(super) end: bool,
+    pub(super) end: Option<bool>,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
     #[serde(borrow, default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
@@ -373,7 +372,7 @@ impl MessageBody<'_> {
             self.kind.map(|kind| EventType::parse(&kind)).transpose()?,
             key,
         );
-        Ok(if self.end { message.closing_topic() } else { message })
+        Ok(if self.end == Some(true) { message.closing_topic() } else { message })
     }
 }
 

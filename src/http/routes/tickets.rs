@@ -29,12 +29,11 @@ const TTL_SECONDS_MAX: u64 = 86_400;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct NewTicket {
     /// Topics to read. Names that contain `*` aren't allowed.
-    #[serde(default)]
-    #[schema(value_type = Vec<TopicNameSchema>)]
-    topics: Vec<String>,
+    #[schema(value_type = Option<Vec<TopicNameSchema>>)]
+    topics: Option<Vec<String>>,
     /// Patterns of topics to read. They match only the topics that the token may read.
-    #[serde(default, rename = "match")]
-    patterns: Vec<String>,
+    #[serde(rename = "match")]
+    patterns: Option<Vec<String>>,
     /// How long the ticket is valid. It never outlives the token.
     #[schema(minimum = 1, maximum = 86400, default = 600)]
     life_seconds: Option<u64>,
@@ -84,14 +83,17 @@ pub(crate) async fn create(
 }
 
 fn parse_selection(new: &NewTicket) -> Result<Selection, Problem> {
-    let selected = new.topics.len() + new.patterns.len();
+    let topics = new.topics.as_deref().unwrap_or_default();
+    let patterns = new.patterns.as_deref().unwrap_or_default();
+
+    let selected = topics.len() + patterns.len();
     if !(1..=REQUESTED_SELECTORS_MAX).contains(&selected) {
         let detail = format!("Name 1 to {REQUESTED_SELECTORS_MAX} `topics` and patterns (`match`) in all.");
         return Err(Problem::new(ErrorCode::InvalidBody, detail));
     }
     Ok(Selection {
-        topics: new.topics.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
-        patterns: new.patterns.iter().map(|pattern| Pattern::parse(pattern)).collect::<Result<_, _>>()?,
+        topics: topics.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
+        patterns: patterns.iter().map(|pattern| Pattern::parse(pattern)).collect::<Result<_, _>>()?,
     })
 }
 

@@ -8,6 +8,7 @@ mod connections;
 mod console;
 mod early_heartbeats;
 mod echoes;
+mod fields;
 mod fuzz;
 mod gaps;
 mod guests;
