@@ -40,6 +40,9 @@ pub(crate) enum TokenError {
     /// `none`, or another unsupported algorithm.
     #[error("the token's algorithm is not EdDSA, ES256, RS256 or HS256")]
     Algorithm,
+    /// Some libraries pick one of these by themselves if the secret is long enough.
+    #[error("the token is signed with HS384 or HS512: choose HS256 when you sign it, with the same secret")]
+    LongerHmac,
     /// The token requires an unknown extension.
     #[error("the token's header has `crit`, but no extensions are supported")]
     Critical,
@@ -74,6 +77,7 @@ impl TokenError {
             Self::TooLarge
             | Self::Malformed
             | Self::Algorithm
+            | Self::LongerHmac
             | Self::Critical
             | Self::UnknownKey
             | Self::NewKey
@@ -96,7 +100,7 @@ impl TokenError {
         match self {
             Self::TooLarge | Self::TooManyPatterns(_) => "too_large",
             Self::Malformed | Self::UnreadableClaims(_) => "malformed",
-            Self::Algorithm => "algorithm",
+            Self::Algorithm | Self::LongerHmac => "algorithm",
             Self::Critical => "critical",
             Self::UnknownKey => "unknown_key",
             Self::NewKey => "new_key",
@@ -421,6 +425,9 @@ fn header(token: &str) -> Result<Header, TokenError> {
         _ => TokenError::Malformed,
     })?;
 
+    if matches!(header.alg, Algorithm::HS384 | Algorithm::HS512) {
+        return Err(TokenError::LongerHmac);
+    }
     if !matches!(header.alg, Algorithm::EdDSA | Algorithm::ES256 | Algorithm::RS256 | Algorithm::HS256) {
         return Err(TokenError::Algorithm);
     }

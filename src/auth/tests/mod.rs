@@ -198,8 +198,6 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
             assert_eq!(hmac_verifier().verify(&unsigned, now()).err(), Some(TokenError::Algorithm));
         }
     }
-    let longer = sign_with(&Header::new(Algorithm::HS512), &claims);
-    assert_eq!(hmac_verifier().verify(&longer, now()).err(), Some(TokenError::Algorithm));
 
     // A token can't supply its own key: the key URL (`jku`) in its header is ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
@@ -209,6 +207,15 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
     assert_eq!(hmac_verifier().verify(&other, now()).err(), Some(TokenError::Signature));
     header.crit = Some(vec!["b64".to_owned()]);
     assert_eq!(hmac_verifier().verify(&sign_with(&header, &claims), now()).err(), Some(TokenError::Critical));
+}
+
+#[test]
+fn the_error_for_hs384_and_hs512_says_to_choose_hs256() {
+    for algorithm in [Algorithm::HS384, Algorithm::HS512] {
+        let token = sign_with(&Header::new(algorithm), &json!({ "exp": NOW_SECONDS + 60 }));
+        let error = hmac_verifier().verify(&token, now()).expect_err("an unsupported algorithm");
+        assert!(error.to_string().contains("choose HS256"), "{error}");
+    }
 }
 
 #[test]
