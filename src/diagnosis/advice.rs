@@ -52,7 +52,10 @@ impl Verdict {
                 "Check the message's id and topic. For an expired message, give both."
             }
             Cause::NoMessage => "Check the topic name that the backend uses, and whether its publishes fail.",
-            Cause::SubscribedLater => "Make the page resume from a cursor, or request history when it subscribes.",
+            Cause::SubscribedLater => {
+                "If the page loads its data when it subscribes, as a live list does, that load includes the change, \
+                 and nothing is missing. Otherwise, make it resume from a cursor, or request history."
+            }
             Cause::Away => {
                 "Make the page resume from its cursor. It then gets the message, if the topic still retains it."
             }

@@ -100,6 +100,13 @@ fn a_message_counts_as_sent_if_it_is_between_the_start_of_a_stream_and_its_last_
 }
 
 #[test]
+fn the_advice_for_a_later_subscription_allows_for_a_page_that_loads_its_data() {
+    let verdict = with_present([], [stream(7, 2_000, 15, 15)]);
+    assert_eq!(verdict.cause, Cause::SubscribedLater);
+    assert!(verdict.fix().contains("live list"), "{}", verdict.fix());
+}
+
+#[test]
 fn delivery_is_uncertain_if_the_stream_may_have_skipped_the_message() {
     let verdicts = [
         judge(|stream, _, _| stream.written = 9.into()),
