@@ -5,7 +5,7 @@
 //! blank line, since several clients would show an empty event.
 
 use std::borrow::Cow;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use serde::de::Visitor;
@@ -13,7 +13,7 @@ use serde::{Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::Cut;
-use crate::domain::{Cursor, Epoch, MemberData, Message, Position, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Epoch, EventId, MemberData, Message, Position, Timestamp, TopicName, UserId};
 use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
 
@@ -60,9 +60,10 @@ pub(crate) enum Control<'a> {
     /// `repl.ready`: the history has been sent, and the stream is live.
     Ready {
         /// Repeats the id of this event, for code that sees only its data.
-        #[serde(serialize_with = "as_text")]
-        cursor: Cursor,
+        cursor: &'a EventId,
     },
+    /// `repl.reset`: a stream of the latest values sends all topics. Those not sent before `repl.ready` have no value.
+    Reset {},
     /// `repl.end`: the final message of a topic has been published.
     End { topic: &'a TopicName },
     /// `repl.cursor`: advances the client's cursor past messages of other topics.
@@ -176,6 +177,7 @@ impl<'a> Control<'a> {
         match self {
             Self::Gap { .. } => "repl.gap",
             Self::Ready { .. } => "repl.ready",
+            Self::Reset {} => "repl.reset",
             Self::End { .. } => "repl.end",
             Self::Cursor { .. } => "repl.cursor",
             Self::Topic { .. } => "repl.topic",
@@ -189,14 +191,16 @@ impl<'a> Control<'a> {
 /// Appends a message to `out` as SSE text in the given encoding, which updates of the Mercure hub ignore.
 pub(crate) fn message(message: &Message, epoch: Epoch, encoding: Encoding, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
-    let value = message.value.as_str();
-
-    if message.topic.is_hub() {
-        if let Some(update) = Update::of(message) {
-            update.encode(id, out);
-        }
-        return;
+    if !message.topic.is_hub() {
+        message_with_id(message, epoch, encoding, id, out);
+    } else if let Some(update) = Update::of(message) {
+        update.encode(id, out);
     }
+}
+
+/// Like [`message`], for an event whose id need not be the message's cursor.
+pub(crate) fn message_with_id(message: &Message, epoch: Epoch, encoding: Encoding, id: impl Display, out: &mut String) {
+    let value = message.value.as_str();
 
     if encoding == Encoding::Raw {
         if message.end
@@ -258,7 +262,7 @@ pub(crate) fn find_last_part_marker(events: &[u8]) -> Option<(Position, usize)> 
 }
 
 /// Encodes a control event. A client that reconnects after it resumes from `id`.
-pub(crate) fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
+pub(crate) fn control(control: &Control<'_>, id: impl Display, out: &mut String) {
     event(control.name(), control, id, out);
 }
 
@@ -283,13 +287,13 @@ pub(crate) fn detailed_gap(
 
 /// Encodes a control event with any name and data. It serves the events and fields that the public [`Control`] enum
 /// lacks.
-pub(crate) fn event(name: &str, data: &impl Serialize, id: Cursor, out: &mut String) {
+pub(crate) fn event(name: &str, data: &impl Serialize, id: impl Display, out: &mut String) {
     event_head(name, id, out);
     event_data(data, out);
 }
 
 /// Encodes the `event:` and `id:` lines of an [`event`]. Unlike the data, the id differs between streams.
-pub(crate) fn event_head(name: &str, id: Cursor, out: &mut String) {
+pub(crate) fn event_head(name: &str, id: impl Display, out: &mut String) {
     write_field(out, "event", format_args!("{name}"));
     write_field(out, "id", format_args!("{id}"));
 }
@@ -511,13 +515,15 @@ mod tests {
     #[test]
     fn control_events_have_a_name_an_id_and_one_line_of_json() {
         let topics = ["a\"b", "c:\\d"].map(|name| TopicName::parse(name).expect(name));
+        let id = EventId::from(at(8));
         let cases = [
             (
                 Control::Gap { requested: at(3), first_available: at(9), reason: GapReason::Overrun, topics: &topics },
                 "repl.gap",
                 r#"{"requested":"EPOCH-3","firstAvailable":"EPOCH-9","reason":"overrun","topics":["a\"b","c:\\d"]}"#,
             ),
-            (Control::Ready { cursor: at(8) }, "repl.ready", r#"{"cursor":"EPOCH-8"}"#),
+            (Control::Ready { cursor: &id }, "repl.ready", r#"{"cursor":"EPOCH-8"}"#),
+            (Control::Reset {}, "repl.reset", "{}"),
             (Control::End { topic: &topics[0] }, "repl.end", r#"{"topic":"a\"b"}"#),
             (Control::Cursor { cursor: at(8) }, "repl.cursor", r#"{"cursor":"EPOCH-8"}"#),
             (Control::Topic { topic: &topics[0], deleted: true }, "repl.topic", r#"{"topic":"a\"b","deleted":true}"#),

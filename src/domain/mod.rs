@@ -31,6 +31,7 @@ macro_rules! text_conversions {
 mod claim_rule;
 mod clock_offset;
 mod cursor;
+mod event_id;
 mod ids;
 mod json;
 mod lookup_hash;
@@ -55,6 +56,7 @@ pub(crate) use self::sorted_set::{Offset, SortedSet};
 pub(crate) use claim_rule::ClaimRule;
 pub(crate) use clock_offset::ClockOffset;
 pub(crate) use cursor::{Cursor, CursorError, Epoch};
+pub(crate) use event_id::{Backlog, EventId, RoundProgress};
 pub use ids::{LogIndex, NodeId};
 pub(crate) use ids::{Position, Seq, WriterSeq};
 pub(crate) use json::{JsonError, JsonText, NamingFields, json_error};

@@ -3,13 +3,13 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::unix::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::time::ClockId;
 use socket2::SockRef;
-use tokio::net::TcpStream;
 
 pub(crate) const IS_FOR_PRODUCTION: bool = false;
 
@@ -43,7 +43,7 @@ pub(crate) fn prefetch(_file: &File, _offset: u64, _bytes: u64) {}
 
 /// Limits the socket's whole send buffer, which also holds data that is sent but unacknowledged. The timeout is
 /// ignored: once the buffer is full, the node's own timer closes a stalled connection.
-pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, _timeout: Duration) -> io::Result<()> {
+pub(crate) fn limit_send_queue(socket: &impl AsFd, unsent_bytes_max: u32, _timeout: Duration) -> io::Result<()> {
     SockRef::from(socket).set_send_buffer_size(unsent_bytes_max as usize)
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{self, IpAddr};
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
 use std::thread;
@@ -14,7 +15,6 @@ use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 use rustix::time::ClockId;
 use socket2::SockRef;
-use tokio::net::TcpStream;
 
 pub(crate) const IS_FOR_PRODUCTION: bool = true;
 
@@ -48,7 +48,7 @@ pub(crate) fn prefetch(file: &File, offset: u64, bytes: u64) {
 }
 
 /// Bounds what the kernel queues for a connection, and how long it waits for an acknowledgement.
-pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, timeout: Duration) -> io::Result<()> {
+pub(crate) fn limit_send_queue(socket: &impl AsFd, unsent_bytes_max: u32, timeout: Duration) -> io::Result<()> {
     let socket = SockRef::from(socket);
     socket.set_tcp_notsent_lowat(unsent_bytes_max)?;
     socket.set_tcp_user_timeout(Some(timeout))

@@ -72,6 +72,7 @@ pub(crate) use presence::{
     EncodedList, MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MemberLimit, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,
 };
+pub(crate) use read::changes::{ChangeScan, TopicChange};
 pub(crate) use read::gap::{Gap, Missed};
 pub(crate) use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use read::history_scan::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};

@@ -47,7 +47,7 @@ impl InitialEventIdFormat {
 
     pub(super) fn encode(self, cursor: Cursor, out: &mut String) {
         match self {
-            Self::ReadyEvent => frame::control(&Control::Ready { cursor }, cursor, out),
+            Self::ReadyEvent => frame::control(&Control::Ready { cursor: &cursor.into() }, cursor, out),
             Self::UnterminatedIdLine => out.extend(["id: ", &event_id::format(cursor), "\n"]),
             Self::IdOnlyBlock => out.extend(["id: ", &event_id::format(cursor), "\n\n"]),
         }

@@ -64,6 +64,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("sessions", "Sessions", "docs/sessions.md").nested(),
             page!("identity-providers", "Identity providers", "docs/identity-providers.md").nested(),
             page!("lists", "Live lists", "docs/lists.md"),
+            page!("latest", "Latest values", "docs/latest.md"),
             page!("presence", "Presence", "docs/presence.md"),
             page!("cursors", "Typing and cursors", "docs/cursors.md"),
             page!("offline", "Offline notifications", "docs/offline.md"),

@@ -143,6 +143,10 @@ impl Chunks for Events {
         self.stream.is_within_event()
     }
 
+    fn needs_short_send_queue(&self) -> bool {
+        self.stream.is_latest() && !self.stream.is_poll()
+    }
+
     fn interrupt(&mut self, reason: CloseReason) {
         if reason == CloseReason::Stalled {
             self.stream.mark_stalled();

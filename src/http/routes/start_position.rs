@@ -8,31 +8,31 @@ use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use jiff::{Span, SpanRelativeTo};
 
-use crate::domain::{Cursor, Timestamp};
+use crate::domain::{Cursor, EventId, Timestamp};
 use crate::http::{ErrorCode, LAST_EVENT_ID, Problem};
 use crate::node::Start;
 
-/// The cursor of the `Last-Event-ID` header.
+/// The `Last-Event-ID` header.
 #[derive(Debug)]
-pub(crate) struct LastEventId(pub(crate) Option<Cursor>);
+pub(crate) struct LastEventId(pub(crate) Option<EventId>);
 
 impl<S: Sync> FromRequestParts<S> for LastEventId {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         let id = parts.headers.get(LAST_EVENT_ID).map(HeaderValue::as_bytes).unwrap_or_default();
-        Ok(Self(cursor_from_last_event_id(id)))
+        Ok(Self(parse_last_event_id(id)))
     }
 }
 
-/// The cursor to resume from after the event with this id. An empty id counts as none: some clients send one
+/// Parses the id of the event after which a stream resumes. An empty id counts as none: some clients send one
 /// before their first event.
 ///
 /// Any id is accepted. An `EventSource` sends the last one that it received from this URL, even from another server,
 /// and the page can't reset it.
-pub(crate) fn cursor_from_last_event_id(id: &[u8]) -> Option<Cursor> {
-    let cursor = std::str::from_utf8(id).ok().and_then(|id| Cursor::parse(id).ok());
-    (!id.is_empty()).then_some(cursor.unwrap_or(Cursor::UNKNOWN))
+pub(crate) fn parse_last_event_id(id: &[u8]) -> Option<EventId> {
+    let parsed = std::str::from_utf8(id).ok().and_then(|id| EventId::parse(id).ok());
+    (!id.is_empty()).then(|| parsed.unwrap_or_else(|| Cursor::UNKNOWN.into()))
 }
 
 /// The value of `?after=`.
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn any_non_empty_last_event_id_yields_a_cursor() {
-        assert_eq!(cursor_from_last_event_id(b""), None);
-        assert_eq!(cursor_from_last_event_id(b"00000000-7"), Cursor::parse("00000000-7").ok());
+        assert_eq!(parse_last_event_id(b""), None);
+        assert_eq!(parse_last_event_id(b"00000000-7"), EventId::parse("00000000-7").ok());
         for id in [&b"-1"[..], b"7", b"urn:uuid:5e94c686", b"1526919030474-55", b"\xff", "é".as_bytes()] {
-            assert_eq!(cursor_from_last_event_id(id), Some(Cursor::UNKNOWN), "{}", id.escape_ascii());
+            assert_eq!(parse_last_event_id(id), Some(Cursor::UNKNOWN.into()), "{}", id.escape_ascii());
         }
     }
 

@@ -21,7 +21,7 @@ use super::start_position::{self, After, LastEventId};
 use super::unknown_parameters;
 use crate::broker::Encoding;
 use crate::diagnosis::Names;
-use crate::domain::{Cursor, Epoch, Pattern, Selection, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Epoch, EventId, Pattern, Selection, Timestamp, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::limits::{ClientIp, Limit, Permit, RateLimitKey};
@@ -33,7 +33,7 @@ use crate::http::requester::Requester;
 use crate::http::retry_later::{RetryLater, STREAM_HEADERS, preamble};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, ErrorCode, Problem, REPL_TIME, credentials};
-use crate::node::stream::{KnownVersions, StreamRequest};
+use crate::node::stream::{KnownVersions, LatestRequest, StreamRequest};
 use crate::node::{NotServing, PresenceTargets, Start, Stream};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
@@ -43,7 +43,7 @@ pub(super) const REQUESTED_SELECTORS_MAX: usize = 256;
 /// has the permissions for inboxes and those of anonymous clients.
 pub(super) const AUTHORIZED_SELECTORS_MAX: usize = 2 * REQUESTED_SELECTORS_MAX;
 
-const TAIL_MESSAGES_MAX: usize = 1_000;
+const TAIL_MESSAGES_MAX: u64 = 1_000;
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -55,11 +55,12 @@ pub(crate) struct StreamQuery {
     /// The `id` of the last event received, for `EventSource` polyfills that can't send the `Last-Event-ID` header. If
     /// both are sent, the header takes precedence.
     #[param(value_type = Option<String>, rename = "lastEventId")]
-    last_event_id: Option<Cursor>,
-    /// Start with the most recent messages of each topic, up to this number. Ignored if the stream resumes from a
-    /// cursor.
-    #[param(value_type = Option<u64>, minimum = 1, maximum = 1000)]
-    tail: Option<u64>,
+    last_event_id: Option<EventId>,
+    /// A number up to 1000: start with that many of the most recent messages of each topic, unless the stream resumes
+    /// from a cursor. `latest`: start with the newest message of each topic, and skip to the newest whenever the client
+    /// falls behind or resumes. The ids of such a stream resume only a stream with `tail=latest`.
+    #[param(value_type = Option<String>, pattern = "^(latest|[1-9][0-9]{0,2}|1000)$")]
+    tail: Option<Tail>,
     /// `message` sends whole messages. `value` sends only their values. `text` is like `value`, but sends strings
     /// without quotes. `raw` is like `text`, but starts from `earliest` by default and omits the broker's own `repl.*`
     /// events. `raw` is only available on the stream of one topic.
@@ -75,6 +76,24 @@ pub(crate) struct StreamQuery {
     /// A short-lived stream ticket from `POST /tickets`, for an `EventSource` that can't send a token.
     #[expect(dead_code, reason = "documentation: `credentials` reads it")]
     ticket: Option<String>,
+}
+
+/// The value of `?tail=`. Latest values are asked for here because a node that doesn't know them rejects the request,
+/// whereas it would ignore a parameter of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tail {
+    Messages(u64),
+    Latest,
+}
+
+impl Tail {
+    fn parse(text: &str) -> Result<Self, Problem> {
+        match text.parse() {
+            Ok(count @ 1..=TAIL_MESSAGES_MAX) => Ok(Self::Messages(count)),
+            _ if text == "latest" => Ok(Self::Latest),
+            _ => Err(query::invalid("tail", &format!("a number from 1 to {TAIL_MESSAGES_MAX}, or `latest`"))),
+        }
+    }
 }
 
 #[derive(Debug, IntoParams)]
@@ -107,8 +126,11 @@ impl FromParameters for StreamQuery {
     /// Parses the options of a stream. It must run after the other query parsers, because it discards all remaining
     /// parameters.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let after = parameters.take_one("after")?.map(|after| start_position::parse(&after)).transpose()?;
-        let tail = parameters.take_count("tail", TAIL_MESSAGES_MAX)?;
+        let tail = parameters.take_one("tail")?.as_deref().map(Tail::parse).transpose()?;
+        let after = parameters.take_one("after")?;
+        let after_event =
+            after.as_deref().filter(|_| tail == Some(Tail::Latest)).and_then(|id| EventId::parse(id).ok());
+        let after = after.as_deref().filter(|_| after_event.is_none()).map(start_position::parse).transpose()?;
         if tail.is_some() && matches!(after, Some(After::Ago(_) | After::Absolute(Start::Earliest | Start::Since(_)))) {
             return Err(query::invalid("tail", "can't be combined with this `after`; leave one of them out"));
         }
@@ -117,18 +139,20 @@ impl FromParameters for StreamQuery {
             None | Some("message") => Encoding::Full,
             Some("value") => Encoding::Value,
             Some("text") => Encoding::Text,
+            Some("raw") if tail == Some(Tail::Latest) => {
+                return Err(query::invalid("format", "`raw` can't be combined with `tail=latest`; use `text`"));
+            }
             Some("raw") => Encoding::Raw,
             Some(_) => return Err(query::invalid("format", "`message`, `value`, `text` or `raw`")),
         };
         let default = if format == Encoding::Raw && tail.is_none() { Start::Earliest } else { Start::Now };
         let after = after.unwrap_or(After::Absolute(default));
-        let tail = tail.and_then(|tail| u64::try_from(tail).ok());
 
         let wants_gzip = gzip::is_requested(parameters)?;
         let user = parameters.take_one("as")?.map(|user| UserId::parse(&user)).transpose()?;
         let ticket = parameters.take_one(credentials::TICKET_PARAMETER)?;
 
-        let last_event_id = unknown_parameters::take_last_event_id(parameters);
+        let last_event_id = unknown_parameters::take_last_event_id(parameters).or(after_event);
         unknown_parameters::discard_remaining(parameters)?;
         Ok(Self { after, last_event_id, tail, format, wants_gzip, user, ticket })
     }
@@ -213,6 +237,7 @@ pub(crate) async fn stream_one_topic(
     // Only a cursor of the current epoch can show that.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
+        && request.latest.as_ref().is_none_or(|latest| latest.backlog.is_none())
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
     {
         return Ok(StatusCode::NO_CONTENT.into_response());
@@ -275,6 +300,12 @@ pub(crate) async fn stream_many_topics(
     let SelectionQuery { topics, patterns, presence, users, wants_detailed_gaps, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
+    if query.tail == Some(Tail::Latest) && !presence_targets.is_empty() {
+        return Err(query::invalid(
+            "tail",
+            "`latest` can't be combined with `presence` or `user`; open a second stream",
+        ));
+    }
     app.reject_presence_patterns(caller, &presence_targets).await?;
     caller.check_may_see_presence(&presence_targets)?;
 
@@ -312,12 +343,23 @@ pub(crate) async fn stream_many_topics(
 }
 
 impl StreamQuery {
+    fn last_event_id<'a>(&'a self, resume: &'a LastEventId) -> Option<&'a EventId> {
+        resume.0.as_ref().or(self.last_event_id.as_ref())
+    }
+
     /// Returns where the stream starts, and how many recent messages (`tail`) it replays first. `tail` is ignored if
     /// there is a cursor, because a reconnecting `EventSource` repeats its original URL.
     fn start_and_tail(&self, resume: &LastEventId, now: impl FnOnce() -> Timestamp) -> (Start, Option<u64>) {
-        let start = resume.0.or(self.last_event_id).map_or_else(|| self.after.resolve(now), Start::Cursor);
-        let tail = if matches!(start, Start::Cursor(_)) { None } else { self.tail };
-        (start, tail)
+        let start = match self.last_event_id(resume) {
+            // Such an id is not a point in the total order, so a complete stream can't resume there.
+            Some(EventId { backlog: Some(_), .. }) if self.tail != Some(Tail::Latest) => Start::Cursor(Cursor::UNKNOWN),
+            Some(id) => Start::Cursor(id.cursor),
+            None => self.after.resolve(now),
+        };
+        match self.tail {
+            Some(Tail::Messages(count)) if !matches!(start, Start::Cursor(_)) => (start, Some(count)),
+            Some(_) | None => (start, None),
+        }
     }
 
     fn into_stream_request(
@@ -329,8 +371,11 @@ impl StreamQuery {
         app: &App,
     ) -> Result<StreamRequest, Problem> {
         let (start, tail) = self.start_and_tail(resume, || app.node.leader_time());
+        let backlog = || self.last_event_id(resume)?.backlog.clone();
+        let latest = (self.tail == Some(Tail::Latest)).then(|| LatestRequest { backlog: backlog() });
         Ok(StreamRequest {
             tail,
+            latest,
             presence_user: caller.presence_user(self.user)?,
             presence_targets,
             history_bytes_max: app.options.replay_bytes_max,
@@ -433,7 +478,7 @@ mod tests {
 
     #[test]
     fn a_cursor_takes_precedence_over_after_and_tail() {
-        let (tail, format) = (Some(5), Encoding::Full);
+        let (tail, format) = (Some(Tail::Messages(5)), Encoding::Full);
         let query = |after| StreamQuery {
             after: After::Absolute(after),
             last_event_id: None,
@@ -447,7 +492,7 @@ mod tests {
         let start = |after, resume| query(after).start_and_tail(&LastEventId(resume), Timestamp::now);
 
         assert_eq!(start(Start::Now, None), (Start::Now, Some(5)));
-        assert_eq!(start(Start::Now, Some(cursor)), (Start::Cursor(cursor), None));
+        assert_eq!(start(Start::Now, Some(cursor.into())), (Start::Cursor(cursor), None));
         assert_eq!(start(Start::Cursor(cursor), None), (Start::Cursor(cursor), None));
     }
 }

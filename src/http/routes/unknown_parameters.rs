@@ -4,7 +4,7 @@
 //! gets a 400 never reconnects. So on streams an unknown parameter is ignored, unless it was probably meant for the
 //! broker: a misspelt parameter, or a token.
 
-use crate::domain::Cursor;
+use crate::domain::EventId;
 use crate::http::Problem;
 use crate::http::query::{self, Parameters};
 use crate::http::routes::start_position;
@@ -23,14 +23,14 @@ const TOKEN_PARAMETER_NAMES: [&str; 4] = ["access_token", "authorization", "jwt"
 /// needs a preflight. event-source-polyfill and reconnecting-eventsource call it `lastEventId`, amvtek's
 /// eventsource-polyfill calls it `evs_last_event_id`, and many Mercure clients use `Last-Event-ID`. If there are
 /// several, the last is the newest.
-pub(super) fn take_last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
+pub(super) fn take_last_event_id(parameters: &mut Parameters) -> Option<EventId> {
     let is_last_event_id = |name: &str| {
         let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
         let letters = letters.to_ascii_lowercase();
         letters.strip_prefix("evs").unwrap_or(&letters) == "lasteventid"
     };
     let ids = parameters.take_matching(is_last_event_id);
-    ids.into_iter().filter_map(|(_, id)| start_position::cursor_from_last_event_id(&id)).next_back()
+    ids.into_iter().filter_map(|(_, id)| start_position::parse_last_event_id(&id)).next_back()
 }
 
 /// Ignores all remaining parameters.
@@ -70,6 +70,7 @@ fn parameter_for_synonym(name: &str, value: &[u8]) -> Option<&'static str> {
     let value = std::str::from_utf8(value).ok()?;
     match name {
         "last" => value.parse::<u16>().is_ok().then_some("tail"),
+        "latest" => matches!(value, "" | "1" | "true").then_some("tail=latest"),
         _ => (AFTER_SYNONYMS.contains(&name) && start_position::parse(value).is_ok()).then_some("after"),
     }
 }

@@ -106,6 +106,10 @@ impl<S: Chunks> Chunks for StreamBody<S> {
         self.chunks.is_broken()
     }
 
+    fn needs_short_send_queue(&self) -> bool {
+        self.chunks.needs_short_send_queue()
+    }
+
     fn interrupt(&mut self, reason: CloseReason) {
         self.chunks.interrupt(reason);
     }

@@ -16,7 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -29,7 +29,7 @@ use super::shared_socket::SharedSocket;
 use super::socket::Socket;
 use super::sse_writer::SseWriter;
 use super::stream_socket::StreamSocket;
-use super::{CloseReason, HEAD_BYTES_MAX, Server, Service, ServiceResponse};
+use super::{CloseReason, HEAD_BYTES_MAX, Io, Server, Service, ServiceResponse};
 use crate::http::limits::Remote;
 
 /// The slot in which a request handler leaves an SSE stream, which gets the socket once hyper has encoded the headers.
@@ -55,7 +55,7 @@ pub(super) async fn run<S, I>(
 ) -> Result<SseWriter<StreamSocket<I>, S::Stream>, CloseReason>
 where
     S: Service,
-    I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    I: Io,
 {
     let state = Arc::new(ConnectionState::new(&server.limits));
     let next = StreamHandoverSlot::default();
@@ -122,6 +122,9 @@ fn handle<S: Service>(
     async move {
         let response = server.service.handle(Request::from_parts(head, Body::new(body))).await;
         let is_read = is_read.load(Ordering::Relaxed);
+        if response.needs_short_send_queue() {
+            state.request_short_send_queue();
+        }
 
         let (mut response, is_last) = match response {
             ServiceResponse::Stream(stream) if version == Version::HTTP_11 && is_read => {
@@ -166,7 +169,7 @@ fn is_stream(response: &Response<Body>) -> bool {
 impl<C: HttpService<Incoming, ResBody = ResponseBody>, I> Protocol for Http1<'_, I, C>
 where
     C::Error: Into<BoxError>,
-    I: AsyncRead + AsyncWrite + Unpin,
+    I: Io,
 {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         let served = self.connection.as_mut().poll(cx);

@@ -29,6 +29,8 @@ pub(super) struct ConnectionState {
     is_head_too_large: AtomicBool,
     has_unread_body: AtomicBool,
     is_write_blocked: AtomicBool,
+    /// A stream needs a short send queue, and the socket has yet to shorten it.
+    wants_short_send_queue: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -68,6 +70,7 @@ impl ConnectionState {
             is_head_too_large: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             is_write_blocked: AtomicBool::new(false),
+            wants_short_send_queue: AtomicBool::new(false),
         }
     }
 
@@ -92,6 +95,15 @@ impl ConnectionState {
     /// Whether the last write or flush had to wait for the client.
     pub(super) fn is_write_blocked(&self) -> bool {
         self.is_write_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn request_short_send_queue(&self) {
+        self.wants_short_send_queue.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_short_send_queue_request(&self) -> bool {
+        self.wants_short_send_queue.load(Ordering::Relaxed)
+            && self.wants_short_send_queue.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn record_bytes_read(&self, count: usize) {

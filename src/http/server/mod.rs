@@ -29,6 +29,7 @@ use std::error::Error;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -68,6 +69,9 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How much unsent data the kernel buffers for a connection. By default it can be megabytes, which would add up, and
 /// delay noticing that a client doesn't read.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+
+/// The same for a connection that [needs a short queue](Chunks::needs_short_send_queue): a quarter of a second at 500 kbit/s.
+const SHORT_UNSENT_BYTES_MAX: u32 = 16 * 1024;
 
 /// How long idle connections stay open after a stop. A request that is under way gets a response; if it met a closed
 /// connection, its client couldn't tell that nothing was done.
@@ -172,11 +176,18 @@ pub(super) trait Chunks: Send + 'static {
     /// Whether the body has ended incomplete, so that the connection must be aborted.
     fn is_broken(&self) -> bool;
 
+    /// Whether chunks lose their value while they wait, so that the kernel should queue few of them.
+    fn needs_short_send_queue(&self) -> bool;
+
     /// Tells the stream why its connection accepts no more chunks, before the stream is dropped.
     fn interrupt(&mut self, reason: CloseReason);
 }
 
 impl<S: Chunks> ServiceResponse<S> {
+    fn needs_short_send_queue(&self) -> bool {
+        matches!(self, Self::Stream(response) if response.body().needs_short_send_queue())
+    }
+
     /// Converts a stream into an ordinary response body, which hyper or a test can read.
     pub(in crate::http) fn into_response(self) -> Response {
         match self {
@@ -335,6 +346,11 @@ struct Server<S> {
     stream_runtime: Handle,
 }
 
+/// A client's socket, with or without TLS.
+trait Io: AsyncRead + AsyncWrite + AsFd + Send + Unpin + 'static {}
+
+impl<I: AsyncRead + AsyncWrite + AsFd + Send + Unpin + 'static> Io for I {}
+
 /// An open connection. Dropping it reports that it was closed.
 struct Connection<S: Service> {
     remote: Remote,
@@ -346,7 +362,7 @@ struct Connection<S: Service> {
 impl<S: Service> Connection<S> {
     async fn serve<I>(self, mut socket: I)
     where
-        I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        I: Io,
     {
         match first_request::read(&mut socket, self.remote, &self.server).await {
             Err(reason) => self.close(reason),
@@ -373,7 +389,7 @@ impl<S: Service> Connection<S> {
     /// write.
     fn serve_http2<I>(self, socket: I, first_bytes: Vec<u8>) -> impl Future<Output = ()>
     where
-        I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        I: Io,
     {
         let server = Arc::clone(&self.server);
         let has_mutating_requests = Arc::<AtomicBool>::default();
@@ -397,7 +413,7 @@ impl<S: Service> Connection<S> {
 
     async fn serve_requests<I>(self, socket: I, first_bytes: Vec<u8>)
     where
-        I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        I: Io,
     {
         match connection::run(socket, first_bytes, self.remote, self.ip_charges(), &self.server).await {
             Err(reason) => self.close(reason),

@@ -1,6 +1,7 @@
 //! A shared handle to a socket, so that the server can still use the socket while hyper or `h2` owns it.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -44,7 +45,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for SharedSocket<I> {
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for SharedSocket<I> {
+impl<I: AsyncWrite + AsFd + Unpin> AsyncWrite for SharedSocket<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut *self.0.lock()).poll_write(cx, buf)
     }
@@ -62,7 +63,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for SharedSocket<I> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.lock()).poll_flush(cx)
+        let mut socket = self.0.lock();
+        socket.adjust_send_queue();
+        Pin::new(&mut *socket).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,6 +1,7 @@
 //! A socket with a write timeout and a size limit for request heads.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -9,9 +10,11 @@ use std::time::Duration;
 use axum::body::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
+use tracing::debug;
 
-use super::CloseReason;
 use super::connection_state::ConnectionState;
+use super::{CloseReason, SHORT_UNSENT_BYTES_MAX};
+use crate::platform;
 
 /// How much is read ahead to see whether the client has left. Some clients pipeline a request or two.
 const READ_AHEAD_BYTES_MAX: usize = 16 * 1024;
@@ -90,6 +93,17 @@ impl<S: Unpin> Socket<S> {
         std::task::ready!(stall_timer.as_mut().poll(cx));
         self.state.mark_write_stalled();
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client doesn't read")))
+    }
+}
+
+impl<S: AsFd> Socket<S> {
+    /// Shortens the kernel's send queue for the rest of the connection, if a stream has asked for that.
+    pub(super) fn adjust_send_queue(&self) {
+        if self.state.take_short_send_queue_request()
+            && let Err(error) = platform::limit_send_queue(&self.inner, SHORT_UNSENT_BYTES_MAX, self.stall_timeout)
+        {
+            debug!(error = &error as &dyn std::error::Error, "can't configure a socket");
+        }
     }
 }
 

@@ -44,7 +44,7 @@ impl Api {
         api
     }
 
-    async fn apply(&self, commands: impl Iterator<Item = Command>) {
+    pub(super) async fn apply(&self, commands: impl Iterator<Item = Command>) {
         let commands = commands.map(|command| command.encode()).collect();
         self.app().node.consensus().propose(commands).await.expect("applied");
     }

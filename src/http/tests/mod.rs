@@ -16,6 +16,7 @@ mod history;
 mod http2;
 mod isolation;
 mod large_rooms;
+mod latest;
 mod local;
 mod manual;
 mod many_topics;

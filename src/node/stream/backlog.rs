@@ -151,7 +151,7 @@ impl Stream {
         self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends)
     }
 
-    fn push_page(&mut self, page: Chunk) {
+    pub(super) fn push_page(&mut self, page: Chunk) {
         let bytes = page.as_ref().len() as u64;
         self.push_messages(page);
         self.replay().bytes_sent += bytes;

@@ -153,7 +153,7 @@ impl Stream {
         match &self.kind {
             Kind::Raw(_) => raw::encode_control(control, &mut encoded),
             Kind::Hub(hub) if !hub.control_events => encoded.push_str(frame::COMMENT),
-            Kind::Plain | Kind::Hub(_) | Kind::Poll(_) => frame::control(control, self.cursor(), &mut encoded),
+            Kind::Plain | Kind::Hub(_) | Kind::Poll(_) => frame::control(control, self.event_id(), &mut encoded),
         }
         self.queue(encoded.as_bytes().into());
     }
@@ -167,7 +167,7 @@ impl Stream {
                 // An early heartbeat is always a comment, which is the cheapest to write.
                 Phase::Live if early_heartbeat.is_pending() => None,
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
-                Phase::Waiting { .. } | Phase::TopicSearch(_) | Phase::History { .. } => None,
+                Phase::Waiting { .. } | Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => None,
             };
             match resume_at {
                 Some(resume_at) => {

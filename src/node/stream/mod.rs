@@ -7,6 +7,8 @@
 //! client that is too slow for the broker goes back to history, where it holds one page, and a [window] of the topics
 //! whose messages come next. After each window, it searches the remaining topics.
 //!
+//! A stream of the [latest] values has *rounds* in place of the topic search and history.
+//!
 //! A cursor is a position plus an epoch, which changes when a cluster is restored.
 //!
 //! Invariants:
@@ -25,6 +27,7 @@ mod ending;
 mod heartbeat;
 mod hub;
 mod join;
+mod latest;
 mod listing;
 mod poll;
 mod queue;
@@ -55,6 +58,8 @@ use self::ending::EndState;
 use self::heartbeat::EarlyHeartbeat;
 pub(crate) use self::hub::HubStreamRequest;
 use self::hub::HubStreamState;
+pub(crate) use self::latest::LatestRequest;
+use self::latest::{Latest, Round};
 pub(crate) use self::listing::{ListStreams, StreamSummary};
 use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
@@ -103,6 +108,8 @@ pub(crate) struct Stream {
     position: Position,
     phase: Phase,
     kind: Kind,
+    /// Set if the stream sends the latest values. A poll can do that too.
+    latest: Option<Box<Latest>>,
     end_state: EndState,
     /// Whether the stream ends after the final message of its only topic.
     ends_with_topic: bool,
@@ -153,6 +160,8 @@ enum Phase {
         upto: Position,
         gap_reason: GapReason,
     },
+    /// Sends the newest message of each topic that has changed.
+    Round(Box<Round>),
     Live,
 }
 
@@ -184,6 +193,7 @@ impl Node {
             format,
             start,
             tail,
+            latest,
             presence_user,
             presence_targets,
             known_versions,
@@ -233,6 +243,7 @@ impl Node {
             position: from,
             phase: Phase::Live,
             kind,
+            latest: latest.map(|request| Box::new(Latest::new(request))),
             end_state: EndState::Open,
             ends_with_topic: false,
             replay: None,
@@ -259,7 +270,11 @@ impl Node {
             stream.migration.mark_exempt_from_rebalancing(&self.inner.migrations);
         }
         stream.reset_timer();
-        stream.start(start, tail, from);
+        if stream.is_latest() {
+            stream.start_latest(start, from);
+        } else {
+            stream.start(start, tail, from);
+        }
         stream
     }
 
@@ -372,6 +387,7 @@ impl Stream {
                 continue;
             }
 
+            self.skip_ahead_if_lagging();
             self.registration.record_write_completed(self.stream_phase());
             let step = match self.phase {
                 // These futures are boxed so that they take no memory while the stream is live, which it is most of the
@@ -382,6 +398,7 @@ impl Stream {
                     Ok(())
                 }
                 Phase::History { .. } => Box::pin(self.send_history_page()).await,
+                Phase::Round(_) => Box::pin(self.continue_round()).await,
                 Phase::Live if self.is_poll() => Box::pin(self.wait_for_poll_events()).await,
                 Phase::Live => self.wait_for_live_events(connection).await,
             };
@@ -412,8 +429,8 @@ impl Stream {
         let is_slow = || self.replay.as_ref().is_some_and(|replay| replay.slow_stream_guard.is_some());
         match self.phase {
             Phase::Waiting { .. } => StreamPhase::Waiting,
-            Phase::TopicSearch(_) | Phase::History { .. } if is_slow() => StreamPhase::CatchingUp,
-            Phase::TopicSearch(_) | Phase::History { .. } => StreamPhase::History,
+            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) if is_slow() => StreamPhase::CatchingUp,
+            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => StreamPhase::History,
             Phase::Live => StreamPhase::Live,
         }
     }
@@ -441,13 +458,16 @@ impl Stream {
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);
                     self.push_messages(chunk);
+                    if let Some(latest) = &mut self.latest {
+                        latest.note_delivery(self.node.inner.broker.position());
+                    }
                     if self.ends_with_topic && self.node.inner.broker.may_include_final_message(position) {
                         self.end_if_topic_ended();
                     }
                 }
                 Delivery::Behind => {
                     self.catch_up(GapReason::Overrun);
-                    self.replay().slow_stream_guard = Some(self.node.inner.streams.track_slow_stream());
+                    self.mark_slow();
                 }
             },
             () = self.timer.as_mut() => self.keep_alive(),
@@ -456,6 +476,11 @@ impl Stream {
             () = wait_for_session_check(&mut self.recheck) => {}
         }
         Ok(())
+    }
+
+    /// Counts the stream as slow until it is live again.
+    fn mark_slow(&mut self) {
+        self.replay().slow_stream_guard = Some(self.node.inner.streams.track_slow_stream());
     }
 
     fn push_messages(&mut self, frames: Chunk) {
@@ -485,11 +510,7 @@ impl Stream {
             () = sleep_until(since + VALIDATE_CURSOR_AFTER) => {
                 if let Some(committed) = self.node.commit_progress_since(since).await && committed.position < seen {
                     self.node.inner.rollback_warning.report(seen);
-                    let cursor = self.cursor();
-                    self.position = self.subscription.resubscribe();
-                    self.registration.record_start(self.position);
-                    self.announce_gap(cursor, GapReason::Epoch, &[], self.position.next());
-                    self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
+                    self.abandon_cursor();
                 } else {
                     self.begin_waiting_for_cursor();
                 }
@@ -501,6 +522,19 @@ impl Stream {
         Ok(())
     }
 
+    /// Continues without the client's cursor, which is ahead of the whole cluster.
+    fn abandon_cursor(&mut self) {
+        if self.is_latest() {
+            return self.forget_cursor();
+        }
+
+        let cursor = self.cursor();
+        self.position = self.subscription.resubscribe();
+        self.registration.record_start(self.position);
+        self.announce_gap(cursor, GapReason::Epoch, &[], self.position.next());
+        self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
+    }
+
     /// Switches to live delivery. The client must have everything up to [`Self::position`], where the subscription
     /// begins.
     ///
@@ -510,21 +544,27 @@ impl Stream {
         self.phase = Phase::Live;
         self.replay = None;
         self.announce_presence();
-
-        if !self.has_sent_ready_event {
-            self.has_sent_ready_event = true;
-            if let Some(with_gap) = self.resumed_with_gap.take() {
-                self.node.inner.streams.record_resumed_stream(with_gap);
-            }
-            for topic in self.node.ended_topics(&self.selection, self.position) {
-                self.push_control(&Control::End { topic: &topic });
-            }
-            self.push_control(&Control::Ready { cursor: self.cursor() });
-        }
+        self.announce_ready(self.position);
 
         if self.ends_with_topic {
             self.end_if_topic_ended();
         }
+    }
+
+    /// Sends `repl.ready` to a client that has everything up to `position`, unless it was sent before.
+    fn announce_ready(&mut self, position: Position) {
+        if self.has_sent_ready_event {
+            return;
+        }
+
+        self.has_sent_ready_event = true;
+        if let Some(with_gap) = self.resumed_with_gap.take() {
+            self.node.inner.streams.record_resumed_stream(with_gap);
+        }
+        for topic in self.node.ended_topics(&self.selection, position) {
+            self.push_control(&Control::End { topic: &topic });
+        }
+        self.push_control(&Control::Ready { cursor: &self.event_id() });
     }
 
     fn is_revoked(&self) -> bool {

@@ -127,6 +127,7 @@ impl Poll {
             // The client's cursor is from another epoch, so the token from its previous poll is invalid too.
             Control::Gap { reason: GapReason::Epoch, .. } => self.previous_token = None,
             Control::Gap { .. }
+            | Control::Reset {}
             | Control::Roster { .. }
             | Control::Presence { .. }
             | Control::Status { .. }
@@ -192,7 +193,7 @@ impl Stream {
 
         let mut event = String::new();
         let next = token.map(|token| token.to_string()).unwrap_or_default();
-        frame::event("repl.poll", &json!({ "next": next }), self.cursor(), &mut event);
+        frame::event("repl.poll", &json!({ "next": next }), self.event_id(), &mut event);
         self.queue(event.as_bytes().into());
 
         self.end_state.end(EndReason::Closed);
@@ -210,7 +211,8 @@ impl Stream {
             Phase::Waiting { .. } => {
                 poll.deadline.max(poll.opened + VALIDATE_CURSOR_AFTER + LEADER_TIMEOUT) <= Instant::now()
             }
-            Phase::TopicSearch(_) | Phase::History { .. } => self
+            Phase::Round(_) if self.has_sent_ready_event && poll.deadline <= Instant::now() => true,
+            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => self
                 .replay
                 .as_ref()
                 .is_some_and(|replay| replay.bytes_sent >= HISTORY_BYTES_MAX.min(self.history_bytes_max)),

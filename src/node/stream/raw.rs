@@ -130,6 +130,7 @@ pub(super) fn encode_control(control: &Control<'_>, out: &mut String) {
         // topic may end before the move's deadline.
         Control::Move { .. }
         | Control::Ready { .. }
+        | Control::Reset {}
         | Control::End { .. }
         | Control::Cursor { .. }
         | Control::Roster { .. }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{DeferredSessionCheck, KnownVersions, PollRequest, StreamAuth};
+use super::{DeferredSessionCheck, KnownVersions, LatestRequest, PollRequest, StreamAuth};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -22,6 +22,8 @@ pub(crate) struct StreamRequest {
     pub(crate) start: Start,
     /// With [`Start::Now`]: the number of recent messages of each topic to send first.
     pub(crate) tail: Option<u64>,
+    /// Set if the client wants only the latest value of each topic. Of the starts, only a cursor counts then.
+    pub(crate) latest: Option<LatestRequest>,
     /// The user to mark as present in the topics that are selected by name.
     pub(crate) presence_user: Option<PresenceUser>,
     /// The topics and users whose presence the stream reports.
@@ -50,6 +52,7 @@ impl StreamRequest {
             format,
             start,
             tail: None,
+            latest: None,
             presence_user: None,
             presence_targets: PresenceTargets::default(),
             known_versions: KnownVersions::Nothing,

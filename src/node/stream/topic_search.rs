@@ -64,6 +64,10 @@ impl Stream {
 
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
+        if self.is_latest() {
+            return self.begin_round();
+        }
+
         let upto = self.subscription.resubscribe();
         self.begin_topic_search(self.new_topic_search(WantedMessages::After(self.position), upto, gap_reason));
     }

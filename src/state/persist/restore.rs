@@ -191,7 +191,7 @@ impl MachineBuilder {
     fn new(format: FormatVersion, meta: MetaRow, added: MetaRowExtensions, topics: TopicsBuilder) -> Self {
         let MetaRowExtensions { policies, summaries, outbox, webhook, limits } = added;
         let dropped = DroppedTombstones { up_to: meta.tombstones_pruned_up_to, summaries };
-        let tombstones = Tombstones::new(meta.next_tombstone, dropped);
+        let tombstones = Tombstones::new(meta.next_tombstone, dropped, meta.position);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
         let PolicyCounters { count: policy_count, next } = policies;

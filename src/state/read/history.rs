@@ -120,7 +120,7 @@ impl Machine {
         page
     }
 
-    fn source(&self, topic: &Topic, meta: &MessageMeta) -> MessageSource {
+    pub(super) fn source(&self, topic: &Topic, meta: &MessageMeta) -> MessageSource {
         match self.payloads.get(meta.position) {
             Some(message) => MessageSource::Memory(Arc::clone(message)),
             None => MessageSource::Stored { topic: topic.id, name: topic.name.clone(), position: meta.position },

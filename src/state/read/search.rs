@@ -56,6 +56,11 @@ impl Search {
         self.is_done
     }
 
+    /// Whether the search has visited all names up to this one.
+    pub(super) fn has_passed(&self, name: &TopicName) -> bool {
+        self.after.as_ref() >= Some(name)
+    }
+
     /// Passes the next matching topic names to `visit`. Returns the work done, measured in names examined.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
         let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::NAMES_PER_STEP, visit) };

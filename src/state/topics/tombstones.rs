@@ -63,11 +63,20 @@ pub(in crate::state) struct Tombstones {
     pub(in crate::state) rows: RowSet<Tombstone>,
     names: NameIndex,
     pub(in crate::state) dropped: DroppedTombstones,
+    /// An upper bound for the deletion positions of the dropped tombstones, if there are any. Checkpoints don't store it.
+    pub(in crate::state) dropped_deletions_up_to: Option<Position>,
 }
 
 impl Tombstones {
-    pub(in crate::state) fn new(next_row_id: u64, dropped: DroppedTombstones) -> Self {
-        Self { rows: RowSet::starting_at(next_row_id), names: NameIndex::default(), dropped }
+    /// `position` is that of the cluster's newest message.
+    pub(in crate::state) fn new(next_row_id: u64, dropped: DroppedTombstones, position: Position) -> Self {
+        let has_dropped = dropped.up_to > Position::ZERO || !dropped.summaries.is_empty();
+        Self {
+            rows: RowSet::starting_at(next_row_id),
+            names: NameIndex::default(),
+            dropped,
+            dropped_deletions_up_to: has_dropped.then_some(position),
+        }
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -110,9 +119,11 @@ impl Tombstones {
 
     fn drop_oldest(&mut self, count: usize) -> Vec<(TopicName, Position)> {
         let oldest = std::iter::from_fn(|| self.rows.remove_first()).take(count);
-        let dropped: Vec<_> = oldest.map(|tombstone| (tombstone.name, tombstone.positions.last_position)).collect();
-        for (name, _) in &dropped {
-            self.names.remove(name);
+        let mut dropped = Vec::new();
+        for Tombstone { name, positions, .. } in oldest {
+            self.names.remove(&name);
+            self.dropped_deletions_up_to = self.dropped_deletions_up_to.max(positions.deletion_position);
+            dropped.push((name, positions.last_position));
         }
         dropped
     }
@@ -129,6 +140,13 @@ impl Tombstones {
 
     /// Adds a tombstone from the store. `false` if its name is taken, or its row id is invalid.
     pub(in crate::state) fn restore(&mut self, row_id: u64, tombstone: Tombstone) -> bool {
+        // The oldest tombstones are dropped first, so every remaining one is a bound for them.
+        if let (Some(bound), Some(deleted_at)) =
+            (&mut self.dropped_deletions_up_to, tombstone.positions.deletion_position)
+        {
+            *bound = deleted_at.min(*bound);
+        }
+
         let name_is_free = self.names.remove(&tombstone.name).is_none();
         self.names.insert(&tombstone.name, row_id);
         self.rows.restore(row_id, tombstone) && name_is_free

@@ -29,7 +29,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use h2::server::Builder;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, sleep};
 use tracing::debug;
 
@@ -46,7 +45,7 @@ use crate::http::server::drive::{Protocol, drive};
 use crate::http::server::linger::linger;
 use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::Socket;
-use crate::http::server::{CloseReason, HEAD_BYTES_MAX, Server, Service};
+use crate::http::server::{CloseReason, HEAD_BYTES_MAX, Io, Server, Service};
 
 /// The connection preface (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -65,15 +64,10 @@ const UNCHARGED_INPUT_BYTES: usize = HEAD_BYTES_MAX + 16 * 1024;
 /// the charge of a health checker would grow forever.
 const IDLE_INPUT_BYTES_MAX: usize = 1024 * 1024;
 
-/// A client's socket, with or without TLS.
-trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for I {}
-
 /// Serves requests until the connection is closed. `first_bytes` must begin with the [`PREFACE`]. `has_mutating_requests` is set
 /// once there has been a request with an unsafe method such as POST, so that the caller can move this future to the request
 /// runtime. A request must also have been permitted, or a flood would delay publishes and Raft there.
-pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+pub(super) fn run<S: Service, I: Io>(
     socket: I,
     first_bytes: Vec<u8>,
     remote: Remote,

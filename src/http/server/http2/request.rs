@@ -104,6 +104,9 @@ pub(super) fn spawn<S: Service, I: Io>(
             return refuse(respond, remote, &server);
         }
         drop(undecided);
+        if response.needs_short_send_queue() {
+            connection.state.request_short_send_queue();
+        }
 
         // The head is only queued, so that it usually shares a write with the start of the body.
         let stall_timeout = server.limits.write_stall_timeout;

@@ -38,7 +38,7 @@ pub(super) struct SharedConnection<I> {
     /// This is `None` once the connection is closed.
     connection: Mutex<Option<Connection<FrameGate<SharedSocket<I>>, Data>>>,
     keep_alive: Mutex<KeepAlive>,
-    state: Arc<ConnectionState>,
+    pub(super) state: Arc<ConnectionState>,
     pub(super) gate: Arc<GateControl>,
     /// The charges of responses without a body, whose heads `h2` may still hold.
     unflushed: Mutex<Vec<Arc<Charge>>>,
