@@ -53,6 +53,8 @@ pub enum Event {
     Message(Box<Message>),
     /// All stored messages have been sent.
     Ready,
+    /// With `tail=latest`: all topics are sent again. Those that aren't sent before [`Self::Ready`] have no value.
+    Reset,
     /// Messages are missing here. Contains the reason, and the full data of the event.
     Gap(String, Value),
     /// This topic was deleted.
@@ -277,6 +279,7 @@ fn read_event(event: &SseEvent) -> Option<Action> {
             Event::Message(Box::new(message))
         }
         Some("ready") => Event::Ready,
+        Some("reset") => Event::Reset,
         Some(kind) => {
             let data: Value = serde_json::from_str(&event.data).ok()?;
             let text = |name: &str| data.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();

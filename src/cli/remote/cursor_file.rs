@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::lines::until_reader_exits;
 use super::printed::{Printed, wait_until_taken};
 use crate::cli::exit::UsageError;
-use crate::domain::Cursor;
+use crate::domain::EventId;
 use crate::text;
 
 /// The pause after a write, so that a burst of messages shares an fsync.
@@ -163,7 +163,7 @@ fn read(path: &Path) -> anyhow::Result<Option<String>> {
     let text = text::read_to_string(path)?;
     let cursor = text.trim();
     ensure!(
-        cursor.is_empty() || Cursor::parse(cursor).is_ok(),
+        cursor.is_empty() || EventId::parse(cursor).is_ok(),
         "it has something other than a cursor: put the id of the last handled message there, or delete it to start at --from"
     );
     Ok((!cursor.is_empty()).then(|| cursor.to_owned()))

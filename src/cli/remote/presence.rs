@@ -131,7 +131,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
             // `Away` means that this command has lost its connection. It says nothing about a user's presence.
             Event::Away(error) => connection.lost(error),
             // Events about messages and topics only show that the connection works.
-            Event::Message(_) | Event::Ready | Event::Gap(..) | Event::Deleted(_) | Event::Ended(_) => {
+            Event::Message(_) | Event::Ready | Event::Reset | Event::Gap(..) | Event::Deleted(_) | Event::Ended(_) => {
                 connection.connected();
             }
         }

@@ -28,6 +28,7 @@ Examples:
   repl sub hello                          # new messages only
   repl sub hello --from earliest          # all stored messages, then new ones
   repl sub --match 'orders:**' --tail 10  # start with the last ten of each topic
+  repl sub --match 'prices:*' --latest    # the latest value of each topic
   repl sub hello -n 1 --timeout 10s       # wait for one message
   repl sub hello --from earliest --exit-at-ready --output json >hello.jsonl
   repl sub jobs --cursor-file jobs.cursor >>jobs.log
@@ -77,6 +78,14 @@ pub(super) fn command() -> Command {
             option("tail", "NUMBER", "Start with this number of recent messages of each topic")
                 .conflicts_with("from")
                 .value_parser(value_parser!(u64).range(1..=1_000)),
+        )
+        .arg(
+            switch(
+                "latest",
+                "Start with the newest message of each topic, and skip to the newest after falling behind. Needs \
+                 nodes of 0.10.0 or later",
+            )
+            .conflicts_with_all(["from", "tail"]),
         )
         .arg(file(
             "cursor-file",
@@ -148,6 +157,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
     let mut subscription = subscribe(matches, client, file);
     let mut connection = ConnectionNotice::new("sub");
     let mut gaps = Gaps::new(matches, file);
+    let mut has_values = file.and_then(CursorFile::cursor).is_some();
     let mut failure = None;
     let mut is_done = false;
     while !is_done {
@@ -160,6 +170,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
         let mut printed_bytes = 0;
         match event {
             Some(Event::Message(message)) => {
+                has_values = true;
                 gaps.record_message(&message.topic);
                 let error = writer_failure(&message);
                 if is_json || error.is_none() {
@@ -177,6 +188,9 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
                 gaps.record_ready();
                 is_done = matches.get_flag("exit-at-ready");
             }
+            Some(Event::Reset) if has_values => {
+                notice("sub", "starting over: the topics that aren't printed again have no value any more");
+            }
             Some(Event::Gap(reason, data)) => gaps.report(&reason, &data, client).await?,
             Some(Event::Deleted(topic)) => notice("sub", &format!("topic {topic} was deleted")),
             Some(Event::Ended(topic)) if reads_one_topic => match left {
@@ -184,7 +198,7 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
                 None => is_done = true,
             },
             Some(Event::Away(error)) => connection.lost(error),
-            Some(Event::Ended(_) | Event::Presence(_)) | None => {}
+            Some(Event::Reset | Event::Ended(_) | Event::Presence(_)) | None => {}
         }
 
         if let Some(file) = file {
@@ -212,6 +226,11 @@ fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorF
     let mut query = selection(matches);
     let cursor = file.and_then(CursorFile::cursor);
     let tail = matches.get_one::<u64>("tail").copied();
+
+    if matches.get_flag("latest") {
+        query.push(("tail", "latest".to_owned()));
+        return client.subscribe(query).starting(cursor, None);
+    }
 
     // `--tail` with `--exit-at-ready` prints the latest messages and exits. It needs no `Start`, since it doesn't have
     // to deliver every message that was published while it was connecting.

@@ -72,3 +72,13 @@ async fn a_failed_writer_fails_the_command_and_its_error_is_no_value() {
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(1), &b"\"half\"\n"[..]));
     assert!(String::from_utf8_lossy(&output.stderr).contains("timed out"), "{output:?}");
 }
+
+#[tokio::test]
+async fn latest_prints_the_newest_value_and_the_next_run_only_a_newer_one() {
+    let cluster = Cluster::with(1, &["--auto-create", "--max-messages=2"]).await;
+    let file = format!("--cursor-file={}", cluster.path("cursor").display());
+    for (values, printed) in [(0..4, "3\n"), (4..4, ""), (4..8, "7\n")] {
+        cluster.client.publish_all(cluster.url(0), "jobs", values).await;
+        assert_eq!(sub(&cluster, &["--latest", &file]).await, (Some(0), printed.to_owned()));
+    }
+}
