@@ -6,7 +6,7 @@ import pytest
 from adapters import PATIENT, Blocking, take_until
 from links import link
 from nodes import until
-from repl_broker import Client, Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError, _pools
+from repl_broker import Client, Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError, Reset, _latest, _pools
 
 
 def values(events):
@@ -31,6 +31,28 @@ def test_a_subscription_starts_where_it_is_told_to(client, topic):
     first, *_ = client.publish_batch(topic, [1, 2, 3])
     for start, expected in [({}, []), ({"after": first.id}, [2, 3]), ({"tail": 1}, [3]), ({"after": "1h"}, [1, 2, 3])]:
         assert values(take_until(client.subscribe(topic, **start), Ready)) == expected
+
+
+def test_latest_starts_with_the_newest_values_and_resumes_with_the_changes(client, node, topic):
+    a, b, c = (f"{topic}:{name}" for name in "abc")
+    client.publish_all([(c, 1), (b, 2), (a, 3), (a, 4)])
+    reset, *messages, ready = take_until(client.subscribe(match=f"{topic}:*", latest=True), Ready)
+    assert (type(reset), values(messages)) == (Reset, [4, 2, 1])
+
+    node.request("DELETE", f"/topics/{a}")
+    client.publish_batch(b, [5, 6])
+    deleted, message, _ = take_until(client.subscribe(match=f"{topic}:*", latest=True, after=ready.id), Ready)
+    assert (type(deleted), deleted.topic, message.value) == (Deleted, a, 6)
+
+
+def test_a_loop_that_gets_the_latest_values_late_skips_to_the_newest(client, topic, monkeypatch):
+    events = client.subscribe(topic, latest=True)
+    assert [type(next(events)) for _ in range(2)] == [Reset, Ready]
+    client.publish_batch(topic, [1, 2, 3, 4])
+    assert next(events).value == 1
+
+    monkeypatch.setattr(_latest, "LATE", -1)
+    assert values(take_until(events, Ready)) == [4]
 
 
 def test_expired_messages_are_a_gap(client, node, topic):

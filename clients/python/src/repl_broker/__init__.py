@@ -3,7 +3,7 @@
 from ._client import AsyncClient, Client
 from ._errors import RefusedError, ReplError, UnavailableError
 from ._members import Member
-from ._messages import Acknowledgement, Deleted, Ended, Event, Gap, Message, NewMessage, Ready
+from ._messages import Acknowledgement, Deleted, Ended, Event, Gap, Message, NewMessage, Ready, Reset
 from ._pipe import PipeResult
 from ._policies import Policy, PolicySettings, Retention
 from ._response import Response
@@ -29,6 +29,7 @@ __all__ = [
     "Ready",
     "RefusedError",
     "ReplError",
+    "Reset",
     "Response",
     "Retention",
     "Run",

@@ -126,7 +126,7 @@ class Client:
         return run(self._queues.publish_all(messages, patience))
 
     def subscribe(
-        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool = False
     ) -> Generator[Event]:
         """Yields the events of the given topics. If a node fails, the subscription resumes automatically.
 
@@ -139,11 +139,14 @@ class Client:
             after: Starts after a cursor (the `id` of any event), at `"earliest"` (the oldest retained message), or at a
                 time such as `"2026-11-21T23:00:00Z"` or `"10m"` (ten minutes ago).
             tail: Starts with the last `tail` messages of each topic.
+            latest: Starts with the newest message of each topic, and skips to the newest ones whenever the link or your
+                loop falls behind. With the `id` of such an event in `after`, only the changes follow. It needs nodes of
+                0.10.0 or later.
 
         Raises:
             RefusedError: The subscription was rejected, and retrying can't help.
         """
-        return as_blocking(Subscription(self._session, listed(*topics), listed(match), after, tail).events())
+        return as_blocking(Subscription(self._session, listed(*topics), listed(match), after, tail, latest).events())
 
     def pipe(
         self, topic: str, source: object, *, append: bool = False, sse: bool = False, patience: float = PIPE_PATIENCE
@@ -318,10 +321,10 @@ class AsyncClient:
         return await self._queues.publish_all(messages, patience)
 
     def subscribe(
-        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool = False
     ) -> AsyncGenerator[Event]:
         """The async version of `Client.subscribe`."""
-        return Subscription(self._session, listed(*topics), listed(match), after, tail).events()
+        return Subscription(self._session, listed(*topics), listed(match), after, tail, latest).events()
 
     async def pipe(
         self, topic: str, source: object, *, append: bool = False, sse: bool = False, patience: float = PIPE_PATIENCE

@@ -88,5 +88,12 @@ class Ready:
     id: str
 
 
-Event = Message | Gap | Deleted | Ended | Ready
-"""The `id` of every event is a cursor: a subscription can start `after` it, on any node."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reset:
+    """Only with `latest`: all topics are sent again. At the next `Ready`, drop those that haven't been."""
+
+    id: str
+
+
+Event = Message | Gap | Deleted | Ended | Ready | Reset
+"""A subscription can start `after` the `id` of any event, on any node. An id from `latest` needs `latest` again."""

@@ -42,7 +42,7 @@ UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 class Reopen(Exception):
-    """Tells the subscription to reopen its stream without a cursor, to begin at the right message. Not a failure."""
+    """Tells the subscription to reopen its stream, to begin at the right message. Not a failure."""
 
 
 class Start:

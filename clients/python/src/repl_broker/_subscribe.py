@@ -9,7 +9,8 @@ import httpx
 from ._delivered import Delivered
 from ._exchange import Request
 from ._json import parse
-from ._messages import Deleted, Ended, Event, Gap, Message, Ready
+from ._latest import Lateness
+from ._messages import Deleted, Ended, Event, Gap, Message, Ready, Reset
 from ._parts import Joiner
 from ._patience import Patience
 from ._session import Attempts, Session, log
@@ -27,14 +28,24 @@ BUFFERED = "the node answers, but its stream doesn't begin: a proxy seems to buf
 
 class Subscription:
     def __init__(
-        self, session: Session, topics: Sequence[str], patterns: Sequence[str], after: str | None, tail: int | None
+        self,
+        session: Session,
+        topics: Sequence[str],
+        patterns: Sequence[str],
+        after: str | None,
+        tail: int | None,
+        latest: bool = False,
     ) -> None:
+        if latest and tail is not None:
+            raise TypeError("`latest` starts with the newest message of each topic: leave out `tail`")
+
         self._session = session
         self._attempts = Attempts(session)
         self._selection = {"topic": topics, "match": patterns}
         self._after = after
-        self._tail = tail
-        self._start = Start.now(after, tail, session.acknowledged)
+        self._tail = "latest" if latest else tail
+        self._is_latest = latest
+        self._start = None if latest else Start.now(after, tail, session.acknowledged)
         # Marks the messages that this client had delivered before this subscription began. They are filtered out, since
         # a lagging node may send them as if they were new, even after `Ready`.
         starts_now = self._start and not self._start.wants_history
@@ -64,6 +75,7 @@ class Subscription:
                     response = await attempts.open_stream(self._request(), silence)
                     if self._start:
                         self._start.check_response(response.headers)
+                    lateness = Lateness(response.headers) if self._is_latest else None
 
                     async for chunk in io.chunks(response):
                         has_begun = True
@@ -71,9 +83,11 @@ class Subscription:
                             yield event
                             if isinstance(event, Ended) and self._is_one_topic:
                                 return
+                            if lateness and lateness.is_late(event):
+                                raise Reopen
                         await attempts.check_token()
                 except Reopen:
-                    self._cursor = ""
+                    self._cursor = self._resumable if self._is_latest else ""
                     attempts.made_progress()
                     continue
                 except httpx.ReadTimeout:
@@ -174,6 +188,8 @@ class Subscription:
                     reason=data["reason"],
                     topics=tuple(data["topics"]),
                 )
+            case "repl.reset":
+                yield Reset(id=id)
             case "repl.topic":
                 self._ended.discard(data["topic"])
                 self._joiner.unfinished.pop(data["topic"], None)
@@ -206,8 +222,10 @@ class Subscription:
             log.warning("piece-incomplete: a large piece of %r is skipped: %s", topic, error)
             yield Gap(id=id, requested=self._resumable or id, first_available=id, reason="retention", topics=(topic,))
         else:
-            if whole:
+            # The ids of the latest values are not points in the cluster's order.
+            if whole and not self._is_latest:
                 self._session.delivered.add(whole)
+            if whole:
                 yield whole
 
     def _end(self, id: str, topic: str) -> Ended:

@@ -1,0 +1,35 @@
+"""Keeps a subscription to the latest values recent, although a node can't see what waits in buffers on the way."""
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+
+from ._messages import Event, Message, Ready
+
+# A subscription reconnects if a message is this many seconds late, and then gets the newest values.
+LATE = 1.0
+
+
+class Lateness:
+    """Measures how long the messages of one connection take to reach the application."""
+
+    def __init__(self, headers: Mapping[str, str]) -> None:
+        self._opened_at = time.monotonic()
+        self._is_ready = False
+        # A lower bound for how far cluster time is ahead of the monotonic clock.
+        self._ahead = 0.0
+        with suppress(KeyError, ValueError):
+            self._ahead = datetime.fromisoformat(headers["Repl-Time"]).timestamp() - self._opened_at
+
+    def is_late(self, event: Event) -> bool:
+        """Whether to reconnect after this event. That waits for `Ready`, which a slow loop would otherwise never get."""
+        self._is_ready |= isinstance(event, Ready)
+        if not isinstance(event, Message):
+            return False
+
+        now = time.monotonic()
+        ahead = event.created_at.timestamp() - now
+        self._ahead = max(self._ahead, ahead)
+        # A message that is older than the connection can't have been on its way for longer than that.
+        return self._is_ready and min(self._ahead - ahead, now - self._opened_at) > LATE
