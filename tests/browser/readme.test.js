@@ -134,6 +134,7 @@ const ELSEWHERE = [
   ['docs/html.md', undefined, 'sh', 'tests/guides'],
   ['docs/identity-providers.md', undefined, 'toml', 'tests/guides'],
   ['docs/identity-providers.md', undefined, 'ts', 'tests/providers'],
+  ...['sh', 'js'].map((language) => ['docs/latest.md', undefined, language, 'latest.test.js']),
   ['docs/lists.md', undefined, 'sh', 'tests/guides'],
   ['docs/offline.md', undefined, 'sh', 'tests/guides'],
   ['docs/outbox.md', undefined, 'sh', 'tests/guides'],

@@ -33,6 +33,14 @@ export function cursorBefore(id: Cursor): Cursor {
   return id.replace(/\d+$/, (position) => `${BigInt(position) - 1n}`)
 }
 
+/**
+ * Turns an id of a stream of the latest values into that of a reader without values. All topics are then sent again, but
+ * not by a node that lags behind the id.
+ */
+export function withoutValues(id: Cursor): Cursor {
+  return id.replace(/-(\d+).*/, '-$1.$1')
+}
+
 /** A message's cursor and creation time. The time is missing in the acknowledgements of a batch. */
 export interface Place {
   readonly id: Cursor

@@ -37,7 +37,10 @@ export const XHR_CHARS_MAX = 2 * XHR_RENEW_CHARS
 /** To test for a buffering proxy, the client requests two events, which the node sends this far apart. */
 export const CHECK_MS = 2_000
 
-/** If a live message's latency exceeds the lowest one seen by this much, the client tests for a buffering proxy. */
+/**
+ * If a live message's latency exceeds the lowest one seen by this much, the client tests for a buffering proxy.
+ * A subscription with `latest` skips messages that are this late.
+ */
 export const LATE_MS = 1_000
 
 /**

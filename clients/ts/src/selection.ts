@@ -54,7 +54,9 @@ export function fieldsOf(from: StartPosition): StartFields {
 }
 
 /** Throws if the start position has an unknown member, or is written as in the HTTP API or the CLI. */
-export function checkStartOptions(options: {readonly from?: StartPosition}): void {
+export function checkStartOptions(options: {readonly from?: StartPosition; readonly latest?: unknown}): void {
+  if (options.latest && options.from) throw new TypeError('`latest` starts with the newest messages: leave out `from`')
+
   const names = /^(after|since|last|tail)$/
   const misplaced = !options.from && Object.keys(options).find((name) => names.test(name))
   const wrong = 'tail' in Object(options.from) ? 'tail' : misplaced

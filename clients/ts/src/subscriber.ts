@@ -12,6 +12,8 @@ export interface Subscriber {
   readonly selection: Selection
   /** Where the subscription starts. */
   from: StartPosition
+  /** Whether only the latest value of each topic matters. `from` and the cursors are then ignored. */
+  readonly isLatest?: boolean | undefined
   /** The last cursor that this subscriber has received. `shared.cursor` may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
   /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
@@ -38,6 +40,8 @@ export interface Subscriber {
   /** Receives the watched presence at the start, and after every change. */
   presence(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
+  /** With `isLatest`: all topics are sent again, and those that aren't before `ready` have no value. */
+  reset?(): void
   /** A topic's final message was published. Called again after each reconnection. */
   topicEnded(topic: string): void
   /** Called when the subscriber has caught up, and possibly again after a reconnection. */

@@ -1,8 +1,10 @@
+import type {Clock} from './clock.js'
 import {cursorBefore, isRollback, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
 import {gapError, isTrimmedStart, keepNothing, type GapOptions} from './gaps.js'
 import {checkOptions} from './known-options.js'
-import {UNREAD_MAX} from './limits.js'
+import {forLatestValues, type KnownValues} from './latest-values.js'
+import {LATE_MS, UNREAD_MAX} from './limits.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
 import type {Needs} from './needs.js'
@@ -29,6 +31,13 @@ export interface SubscribeOptions extends GapOptions {
    * open.
    */
   readonly from?: StartPosition
+  /**
+   * Starts with the newest message of each topic, and skips to the newest ones whenever the link, your loop or a
+   * reconnect falls behind. Messages then keep their order only within a topic. `onDeleted` reports each topic that has
+   * lost its value, however long the client was offline. The subscription takes no `from`, and has no `cursor`. It needs
+   * nodes of 0.10.0 or later.
+   */
+  readonly latest?: boolean | undefined
   /** Called when a topic is deleted. The subscription continues if the topic is created again. */
   readonly onDeleted?: (topic: string) => void
   /**
@@ -46,6 +55,8 @@ export interface SubscribeOptions extends GapOptions {
   readonly signal?: AbortSignal
   /** @internal Called when `ready` resolves, and again when the replay that follows an `epoch` gap is over. */
   readonly onReady?: () => void
+  /** @internal With `latest`: what earlier subscriptions have delivered, which this one continues. */
+  readonly known?: KnownValues
 }
 
 export interface Subscription {
@@ -68,6 +79,7 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 export interface SubscriptionContext extends AnyClient {
   readonly transport: Pick<Transport, 'add' | 'remove'>
   readonly states: StateStore
+  readonly clock: Clock
   readonly needs?: Needs | undefined
   readonly schemas: Schemas | undefined
   readonly onGap: ((gap: Gap) => void) | undefined
@@ -85,12 +97,12 @@ export interface EndState {
 }
 
 /** The options that `subscribe` shares with the React hooks. */
-export const READ_OPTION_NAMES = ['from', 'onGap', 'ignoreGaps', 'onDeleted', 'onEnd', 'onError'] as const
+export const READ_OPTION_NAMES = ['from', 'latest', 'onGap', 'ignoreGaps', 'onDeleted', 'onEnd', 'onError'] as const
 
 /** Throws if the arguments that an application has passed to `subscribe` have an unknown member. */
 export function checkSubscribeArguments(target: TopicSelection, options: SubscribeOptions): void {
   checkStartOptions(options)
-  const {onReady: _, ...documented} = options
+  const {onReady: _, known: __, ...documented} = options
   checkOptions('subscribe', documented, [...READ_OPTION_NAMES, 'signal'])
   if (typeof target === 'object' && 'match' in target) checkOptions('the selection', target, ['topics', 'match'])
 }
@@ -102,8 +114,14 @@ export function subscribe(
   options: SubscribeOptions,
   watch?: PresenceWatch,
 ): MessageStream & EndState {
-  const {transport, states, needs, schemas} = context
-  const {from = 'now', signal, onError = report, onGap = context.onGap ?? (handler && warn)} = options
+  const {transport, states, clock, needs, schemas} = context
+  const {
+    latest,
+    from = latest ? 'earliest' : 'now',
+    signal,
+    onError = report,
+    onGap = context.onGap ?? (handler && warn),
+  } = options
   const {topics = [], match = []} =
     typeof target === 'object' && 'match' in target ? target : {topics: [target as string].flat()}
   const isOneTopic = [topics].flat().length === 1 && !match.length
@@ -112,7 +130,9 @@ export function subscribe(
   const join = createJoiner()
 
   /** Unread messages, and the gaps between them that the application doesn't handle. */
-  const queue: (Message | Gap)[] = []
+  let queue: (Message | Gap)[] = []
+  /** Since when the queue has been neither empty nor reduced to the newest messages. */
+  let queuedAt = 0
   /** The topics of which a message has arrived. It is unset once the subscription is ready. */
   let begun: Set<string> | undefined = new Set()
   /** The iterator waits on this to learn whether it may pass the gap at the front of the queue. */
@@ -133,6 +153,15 @@ export function subscribe(
   let isJoining = false
   const isBehind = (): boolean => queue.length > 0 || isJoining || !!endReason
   const cursor = (): Cursor | undefined => (isBehind() ? givenCursor : cursorOf(subscriber))
+
+  /** With `latest`, lets a slow loop skip to the newest message of each topic. The topics keep their turns. */
+  const skipOutdated = (): void => {
+    if (!latest) return
+    if (queue.length > 0 && clock.now() - queuedAt < LATE_MS) return
+
+    queuedAt = clock.now()
+    queue = [...new Map(queue.map((item) => ['topic' in item ? item.topic : item, item])).values()]
+  }
 
   let resolveReady!: () => void
   let rejectReady!: (error: ReplError) => void
@@ -159,6 +188,7 @@ export function subscribe(
       begun?.add(message.topic)
       if (!isBehind()) givenCursor = subscriber.cursor && cursorBefore(subscriber.cursor)
       isJoining = false
+      skipOutdated()
 
       try {
         const whole = join(message)
@@ -191,6 +221,7 @@ export function subscribe(
     },
     deleted(topic) {
       endedTopics.delete(topic)
+      if (latest) queue = queue.filter((item) => (item as Message).topic !== topic)
       if (!endReason) options.onDeleted?.(topic)
     },
     topicEnded(topic) {
@@ -216,18 +247,20 @@ export function subscribe(
       if (error && (handler || options.onError)) onError(error)
     },
     drained() {
-      if (queue.length < UNREAD_MAX || endReason) return undefined
+      if (queue.length < UNREAD_MAX || endReason || latest) return undefined
       // A stream and its replacement may both wait, so they share the promise.
       space ??= new Promise((resolve) => (resumeStream = resolve))
       return space
     },
   }
 
+  const registered = latest ? forLatestValues(subscriber, options.known) : subscriber
+
   const close = (why: ReplError | true): void => {
     givenCursor = cursor()
     endReason ??= why
     needs?.open.delete(subscriber.selection)
-    transport.remove(subscriber)
+    transport.remove(registered)
     stopListening()
     wakeIterator()
     resumeStream()
@@ -264,6 +297,7 @@ export function subscribe(
   const iterator: AsyncIterator<Message, void> = {
     async next() {
       for (;;) {
+        skipOutdated()
         const [first] = queue
         if (first && 'reason' in first) {
           await (gapCheck ??= checkGap(first))
@@ -271,7 +305,7 @@ export function subscribe(
         }
         if (first) {
           queue.shift()
-          givenCursor = first.id
+          if (!latest) givenCursor = first.id
           return {value: first}
         }
 
@@ -313,7 +347,7 @@ export function subscribe(
     subscriber.end()
   } else {
     needs?.open.add(subscriber.selection)
-    transport.add(subscriber)
+    transport.add(registered)
   }
 
   return {

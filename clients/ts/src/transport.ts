@@ -1,5 +1,6 @@
 import type {Context} from './context.js'
 import type {RefusedError, ReplError} from './error.js'
+import {createLatestStream} from './latest-stream.js'
 import {isEmpty} from './selection.js'
 import {createStart} from './start.js'
 import type {ConnectionState} from './state.js'
@@ -58,8 +59,9 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   }
 
   const refused = (lost: readonly Subscriber[], error: RefusedError, isLast: boolean): void => {
+    const isDenied = isLast && !isSeparate && all().length < 2
     for (const subscriber of lost) end(subscriber, error)
-    if (isLast && !isSeparate) states.set({kind: 'denied', error})
+    if (isDenied) states.set({kind: 'denied', error})
   }
 
   const wakeUp = (reason: WakeupReason): void => {
@@ -69,6 +71,13 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   }
 
   const shared = createStreams(context, changed, refused)
+  const sharedLatest = createLatestStream(context, changed, refused)
+
+  const streamsFor = ({isLatest}: Subscriber): Streams => {
+    if (isSeparate) return (isLatest ? createLatestStream : createStreams)(context, changed, refused)
+    return isLatest ? sharedLatest : shared
+  }
+
   const transport: Transport = {
     add(subscriber) {
       subscriber.start ??= createStart(context, subscriber)
@@ -79,7 +88,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
       tokens.recordCall()
       if (tokens.isFetched) subscriber.generation = tokens.generation
 
-      const streams = isSeparate ? createStreams(context, changed, refused) : shared
+      const streams = streamsFor(subscriber)
       subscribers.set(subscriber, streams)
       if (isEmpty(subscriber.selection)) subscriber.ready()
       else streams.add(subscriber)

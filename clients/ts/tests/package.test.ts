@@ -16,11 +16,11 @@ const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
-const CORE_BYTES_MAX = 25_700
+const CORE_BYTES_MAX = 27_000
 const SHARED_BYTES_MAX = 3_460
-const REACT_BYTES_MAX = 2_074
+const REACT_BYTES_MAX = 2_150
 /** With `useRows` and `useSubscription`, which only their users download. */
-const ALL_HOOKS_BYTES_MAX = 4_000
+const ALL_HOOKS_BYTES_MAX = 4_080
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(

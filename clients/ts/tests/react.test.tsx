@@ -151,6 +151,18 @@ async function openOrders(): Promise<{
   }
 }
 
+test.skipIf(noBrowser)('with `latest`, a component shows the newest values, and drops a deleted topic', async () => {
+  const {client, publish, open} = await openOrders()
+  await publish(1, 1, 'paid')
+  await publish(1, 2, 'sent')
+  const page = await open({latest: true})
+  await waitForItems(page, 'orders:1 sent')
+
+  await publish(2, 1, 'paid')
+  await deleteTopic(client, 'orders:1')
+  await waitForItems(page, 'orders:2 paid')
+})
+
 test.skipIf(noBrowser)(
   'a component shows the latest message of each topic that matches, in a stable order',
   async () => {

@@ -87,6 +87,31 @@ const MODES = {
 }
 
 describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a stream through %s', (_, mode) => {
+  test('share the latest values, and drop a topic that is deleted while their stream moves', async () => {
+    const node = await startNode('--auto-create')
+    const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})
+    for (const topic of ['a', 'b']) for (const value of [1, 2]) await node.publish(topic, {value})
+    const tabs: Page[] = []
+    for (let n = 0; n < 3; n++) {
+      const tab = await openTab(chromium, {url: node.url, ...mode}, [])
+      await tab.evaluate(`globalThis.shown = []
+        client.subscribe({match: '*'}, ({topic, value}) => shown.push(topic + value), {
+          latest: true,
+          onDeleted: (topic) => shown.push('-' + topic),
+        }).ready`)
+      tabs.push(tab)
+    }
+    await until('one stream', async () => (await node.get('/streams')).streams.length === 1)
+
+    await tabs.shift()?.close()
+    await node.delete('a')
+    await node.publish('b', {value: 3})
+    for (const tab of tabs) {
+      await tab.waitForFunction('shown.length === 4')
+      expect(await tab.evaluate('shown.sort()')).toEqual(['-a', 'a2', 'b2', 'b3'])
+    }
+  })
+
   test('have one stream, and survive closing any of them', async () => {
     const node = await startNode('--auto-create', '--max-messages', '1000000')
     const balancer = await Balancer.start(currentTest(), [node])

@@ -1,6 +1,7 @@
 import {RefusedError} from '../error.js'
 import type {Client, Cursor, Gap, StartPosition, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
 import {contextOf} from '../internals.js'
+import type {KnownValues} from '../latest-values.js'
 import {report} from '../subscriber.js'
 import {createListeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
@@ -24,17 +25,21 @@ export interface MessageStore extends Store<View> {
   setOptions(options: SubscribeOptions): void
 }
 
+/** Where a hook starts. `latest` stands for the option of that name. */
+export type StoreStart = StartPosition | 'latest'
+
 /** With `waitsForReady`, past messages are only shown once all have arrived. */
 export function createMessageStore(
   client: Client,
   selection: TopicSelection,
-  from: StartPosition,
+  from: StoreStart,
   shown: MessageList,
   waitsForReady: boolean,
 ): MessageStore {
   let options: SubscribeOptions = {}
   let subscription: Subscription | undefined
   let cursor: Cursor | undefined
+  const known: KnownValues = new Map()
 
   const first: View = {messages: shown.list(), isReady: false, gap: undefined, hasEnded: false}
   let view = first
@@ -93,7 +98,7 @@ export function createMessageStore(
         changeMessages()
       },
       {
-        from: cursor ? {after: cursor} : from,
+        ...(from === 'latest' ? {latest: true, known} : {from: cursor ? {after: cursor} : from}),
         onGap(gap) {
           if (gap.reason === 'epoch') startOver()
           if (options.ignoreGaps) return
@@ -144,6 +149,6 @@ export function createMessageStore(
       return refused ?? view
     },
     serverSnapshot: () => first,
-    hasData: () => view.isReady || !!(subscription?.cursor ?? cursor),
+    hasData: () => view.isReady || known.size > 0 || !!(subscription?.cursor ?? cursor),
   }
 }

@@ -1,6 +1,6 @@
 import {useEffect, useRef, useState} from 'react'
 
-import type {StartPosition} from '../index.js'
+import type {StoreStart} from './message-store.js'
 
 /** Two dates count as the same offset from the current time if their ages differ by less than this. */
 const JITTER_MS_MAX = 1_000
@@ -12,7 +12,7 @@ const JITTER_MS_MAX = 1_000
  * that loop, a new `Date` object that lies equally far in the past counts as unchanged. The comparison runs in an
  * effect, because Next.js doesn't prerender a component that reads the clock while rendering.
  */
-export function useStartKey(from: StartPosition): string {
+export function useStartKey(from: StoreStart): string {
   const {since} = Object(from) as {since?: Date}
   const key = JSON.stringify(from)
   const [keyOfDate, setKeyOfDate] = useState(key)

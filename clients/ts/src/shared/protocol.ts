@@ -18,6 +18,7 @@ export type ToHub =
       /** The topics and presence to receive. */
       readonly selection: Selection
       readonly from: StartPosition
+      readonly isLatest: boolean | undefined
       /** When the tab subscribed. */
       readonly call: RemoteCall | undefined
     }
@@ -71,7 +72,7 @@ export type ToTab =
  */
 export type SubscriptionEvent = readonly [
   subscriptionId: number,
-  what: 'message' | 'seen' | 'gap' | 'deleted' | 'ended' | 'ready' | 'end',
+  what: 'message' | 'seen' | 'gap' | 'deleted' | 'reset' | 'ended' | 'ready' | 'end',
   value?: unknown,
 ]
 

@@ -87,13 +87,13 @@ export function createHubTransport(
       mustRefresh = false
 
       // A subscription resumes from its cursor, if it has one.
-      for (const [at, {selection, from, cursor, start}] of unsent) {
+      for (const [at, {selection, from, isLatest, cursor, start}] of unsent) {
         const call = start && {
           calledAt: clock.now() + hubAheadMs - start.ageMs(),
           acknowledged: start.newest?.id,
           createdAt: start.newest?.createdAt,
         }
-        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, call})
+        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, isLatest, call})
       }
       unsent.clear()
     }
@@ -151,6 +151,8 @@ export function createHubTransport(
       subscriber.gap(value as Gap)
     } else if (what === 'deleted') {
       subscriber.deleted(value as string)
+    } else if (what === 'reset') {
+      subscriber.reset?.()
     } else if (what === 'ended') {
       subscriber.topicEnded(value as string)
     } else {
