@@ -196,6 +196,30 @@ async fn a_topic_that_changes_before_its_turn_is_sent_once_with_its_newest_value
 }
 
 #[tokio::test]
+async fn a_deletion_is_never_reported_after_the_value_of_the_recreated_topic() {
+    let api = start().await;
+    publish(&api, couriers(0..40), 1).await;
+    let mut reader = Reader::new(&api);
+    reader.connect().await;
+    while reader.next().await != "c:0000=1" {}
+
+    api.delete("/topics/c:0038").await;
+    publish(&api, ["c:0038"], 2).await;
+    let mut events = Vec::new();
+    while !reader.values.contains_key("c:0039") {
+        events.push(reader.next().await);
+    }
+    events.extend(reader.catch_up().await);
+
+    // A slow test gets `repl.ready` before the second round.
+    while !reader.values.contains_key("c:0038") {
+        events.push(reader.next().await);
+    }
+    events.retain(|event| event.contains("c:0038"));
+    assert_eq!(events, ["-c:0038", "c:0038=2"]);
+}
+
+#[tokio::test]
 async fn a_round_covers_more_topics_than_it_holds_in_memory() {
     let api = start().await;
     let mut reader = Reader::new(&api);

@@ -149,7 +149,8 @@ impl Stream {
 
         let is_resumed = progress.is_some();
         let upto = progress.as_ref().map_or(subscribed_at.max(since), |progress| progress.upto);
-        let scan = ChangeScan::new(Arc::clone(&self.selection), since, progress.map(|progress| progress.last_topic));
+        let scan =
+            ChangeScan::new(Arc::clone(&self.selection), since, upto, progress.map(|progress| progress.last_topic));
         let round = Round { started: Instant::now(), since, upto, is_resumed, scan, page_limit: PAGE_LIMIT };
         self.phase = Phase::Round(Box::new(round));
 
@@ -280,7 +281,7 @@ impl Round {
         let mut page = Vec::new();
         let mut bytes = 0;
         for topic in self.scan.topics().take(self.page_limit.messages) {
-            let change = machine.change_since(topic, sent_ahead.get(topic).copied().unwrap_or(self.since));
+            let change = machine.change_since(topic, sent_ahead.get(topic).copied().unwrap_or(self.since), self.upto);
             bytes += change.as_ref().map_or(0, |change| change.size_bytes);
             if !page.is_empty() && bytes > self.page_limit.bytes {
                 break;

@@ -15,6 +15,7 @@ const FOUND_TOPICS_MAX: usize = 1_024;
 pub(crate) struct ChangeScan {
     selection: Arc<Selection>,
     since: Position,
+    upto: Position,
     /// The scan covers only the names after this one.
     after: Option<TopicName>,
     /// The search for more names, or `None` while the found ones are being taken.
@@ -36,18 +37,18 @@ pub(crate) struct TopicChange {
 }
 
 impl ChangeScan {
-    pub(crate) fn new(selection: Arc<Selection>, since: Position, after: Option<TopicName>) -> Self {
+    pub(crate) fn new(selection: Arc<Selection>, since: Position, upto: Position, after: Option<TopicName>) -> Self {
         let patterns = selection.patterns.iter().cloned();
         let search = if since == Position::ZERO { Search::new(patterns) } else { Search::resuming(patterns, since) };
         let search = Some(search.within(String::new(), after.clone()));
-        Self { selection, since, after, search, found: BTreeSet::new(), is_truncated: false }
+        Self { selection, since, upto, after, search, found: BTreeSet::new(), is_truncated: false }
     }
 
     /// Searches a bounded number of topics, and returns the work done, in names examined. Returns `None` if the next
     /// [`Self::topics`] are known.
     pub(crate) fn step(&mut self, machine: &Machine) -> Option<usize> {
         let search = self.search.as_mut()?;
-        let has_changed = |name: &TopicName| machine.change_since(name, self.since).is_some();
+        let has_changed = |name: &TopicName| machine.change_since(name, self.since, self.upto).is_some();
         let mut work = search.step(machine, |name| {
             if has_changed(name) {
                 self.found.insert(name.clone());
@@ -80,7 +81,7 @@ impl ChangeScan {
         self.found = self.found.split_off(last);
         self.found.remove(last);
         if self.found.is_empty() && self.is_truncated {
-            *self = Self::new(Arc::clone(&self.selection), self.since, Some(last.clone()));
+            *self = Self::new(Arc::clone(&self.selection), self.since, self.upto, Some(last.clone()));
         }
     }
 }
@@ -88,11 +89,17 @@ impl ChangeScan {
 impl Machine {
     /// How a topic has changed for a reader at the position `since`. A reader at zero has no topics, and so needs no
     /// deletions. A reader exactly at a deletion may have come before it.
-    pub(crate) fn change_since(&self, name: &TopicName, since: Position) -> Option<TopicChange> {
+    ///
+    /// The reader will ask next for the changes since `upto`. If those include a deletion, the message of the recreated
+    /// topic waits until then, or that deletion would seem to remove it.
+    pub(crate) fn change_since(&self, name: &TopicName, since: Position, upto: Position) -> Option<TopicChange> {
         let topic = self.topics.get(name);
         let deleted_at = self.deleted_topic_positions(name, topic).deletion_position;
+        let must_wait = deleted_at.is_some_and(|deleted_at| upto <= deleted_at);
+
         let deleted_at = deleted_at.filter(|deleted_at| Position::ZERO < since && since <= *deleted_at);
-        let newest = topic.and_then(|topic| topic.retained.newest()).filter(|newest| since < newest.position);
+        let newest = topic.and_then(|topic| topic.retained.newest());
+        let newest = newest.filter(|newest| since < newest.position && !must_wait);
 
         Some(TopicChange {
             position: newest.map(|newest| newest.position).or(deleted_at)?,
