@@ -33,7 +33,8 @@ fn path() -> impl Strategy<Value = String> {
     let routes: Vec<_> = routes().map(|(path, _)| path).into();
     let filled = (proptest::sample::select(routes), part())
         .prop_map(|(route, part)| route.replace("{topic}", &part).replace("{user}", &part));
-    prop_oneof![16 => filled, 1 => part().prop_map(|path| format!("/{path}"))]
+    let random = part().prop_filter("the start page isn't part of the API", |path| !path.is_empty());
+    prop_oneof![16 => filled, 1 => random.prop_map(|path| format!("/{path}"))]
 }
 
 fn query() -> impl Strategy<Value = String> {
