@@ -11,7 +11,7 @@ from adapters import PATIENT, take_until
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from nodes import PROGRAM, WAIT
-from repl_broker import AsyncClient, Message, Ready, RefusedError, UnavailableError, _bearer, sign_token
+from repl_broker import AsyncClient, Message, Ready, RefusedError, Reset, UnavailableError, _bearer, sign_token
 
 # As Notepad saves it.
 SECRET = b"\xef\xbb\xbf" + b"0123456789abcdef" * 4 + b"\r\n"
@@ -237,3 +237,18 @@ def test_a_revoked_subscription_resumes_with_a_new_token_or_ends(connect, guarde
     assert take_until(renewing, Message)[-1].value == "meanwhile"
     with pytest.raises(RefusedError, match="invalid-token"):
         next(fixed)
+
+
+def test_the_latest_values_start_over_with_a_new_token(connect, guarded, topic):
+    a, b = f"{topic}:a", f"{topic}:b"
+    operator = sign_token(SECRET, admin=True, publish=[a, b])
+    connect(guarded.url, token=operator).publish_all([(a, 1), (b, 2)])
+    tokens = [sign_token(SECRET, subscribe=b), sign_token(SECRET, subscribe=a, token_id=topic)]
+    events = connect(guarded.url, token=tokens.pop).subscribe(match=f"{topic}:*", latest=True)
+
+    def until_ready():
+        return [event.topic if isinstance(event, Message) else type(event) for event in take_until(events, Ready)]
+
+    assert until_ready() == [Reset, a, Ready]
+    guarded.request("POST", "/revocations", {"token": topic}, operator)
+    assert until_ready() == [Reset, b, Ready]

@@ -1,5 +1,6 @@
-"""Keeps a subscription to the latest values recent, although a node can't see what waits in buffers on the way."""
+"""What a subscription to the latest values has to notice by itself, because a node can't."""
 
+import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -11,8 +12,13 @@ from ._messages import Event, Message, Ready
 LATE = 1.0
 
 
+def without_values(id: str) -> str:
+    """Turns an id into that of a reader without values. All topics are sent again, but not by a node that lags."""
+    return re.sub(r"-(\d+).*", r"-\1.\1", id)
+
+
 class Lateness:
-    """Measures how long the messages of one connection take to reach the application."""
+    """Measures how long the messages of one connection take to reach the application, through all buffers."""
 
     def __init__(self, headers: Mapping[str, str]) -> None:
         self._opened_at = time.monotonic()

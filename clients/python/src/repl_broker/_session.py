@@ -156,6 +156,11 @@ class Attempts:
         """The node of the current or next attempt."""
         return self._url
 
+    @property
+    def token(self) -> str:
+        """The token of the latest attempt."""
+        return self._renewal.sent
+
     def error(self, code: str, detail: str, retry_after: float = 0) -> UnavailableError:
         """Creates an error whose message names the node of this attempt."""
         return UnavailableError(code, f"{host_of(self._url)}: {detail}", retry_after=retry_after)

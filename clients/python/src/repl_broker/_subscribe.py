@@ -9,7 +9,7 @@ import httpx
 from ._delivered import Delivered
 from ._exchange import Request
 from ._json import parse
-from ._latest import Lateness
+from ._latest import Lateness, without_values
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready, Reset
 from ._parts import Joiner
 from ._patience import Patience
@@ -53,6 +53,8 @@ class Subscription:
         self._topics = set(topics)
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
+        # The token of the previous connection.
+        self._token = ""
         self._joiner = Joiner()
         # The newest cursor that is safe to resume from. It is not advanced by the parts of a message that is still
         # being reassembled, since resuming there would lose the earlier parts.
@@ -75,6 +77,8 @@ class Subscription:
                     response = await attempts.open_stream(self._request(), silence)
                     if self._start:
                         self._start.check_response(response.headers)
+                    if self._is_latest:
+                        self._start_over_if_token_changed()
                     lateness = Lateness(response.headers) if self._is_latest else None
 
                     async for chunk in io.chunks(response):
@@ -111,6 +115,13 @@ class Subscription:
             # This header takes precedence over `after` and `tail`.
             headers["Last-Event-ID"] = self._cursor
         return Request("GET", "/sse", {**self._selection, **start}, headers)
+
+    def _start_over_if_token_changed(self) -> None:
+        """Raises `Reopen` to get all topics again, since a new token may allow more or fewer of them."""
+        previous, self._token = self._token, self._attempts.token
+        if self._token != previous and (id := without_values(self._cursor)) != self._cursor:
+            self._resumable = id
+            raise Reopen
 
     def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
         try:
