@@ -98,6 +98,21 @@ async fn deleting_a_topic_ends_the_current_long_poll_but_the_next_poll_waits() {
 }
 
 #[tokio::test]
+async fn a_repeated_deletion_does_not_end_a_poll_for_the_latest_values() {
+    let api = Api::with_topics(&["news"]).await;
+    api.post("/topics/news", r#"{"value":1}"#).await;
+    let mut poller = Poller::start(&api, "topic=news&tail=latest").await;
+    api.delete("/topics/news").await;
+    let events = poller.poll("50s").await;
+    assert!(events.contains("repl.topic") && !has_waited(&events), "{events}");
+
+    let open = poller.open("50s").await;
+    tokio::time::pause();
+    let events = poller.finish(open).await;
+    assert!(has_waited(&events), "{events}");
+}
+
+#[tokio::test]
 async fn a_poll_has_only_the_changes_of_presence_since_the_last_one() {
     let api = Api::start().await;
     api.post("/topics", r#"{"name":"room","presence":true}"#).await;

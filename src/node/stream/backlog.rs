@@ -154,6 +154,11 @@ impl Stream {
     pub(super) fn push_page(&mut self, page: Chunk) {
         let bytes = page.as_ref().len() as u64;
         self.push_messages(page);
+        self.count_page(bytes);
+    }
+
+    /// Counts a page that was just queued towards the replay limit.
+    pub(super) fn count_page(&mut self, bytes: u64) {
         self.replay().bytes_sent += bytes;
         if self.reached_replay_limit() {
             self.queue(REPLAY_LIMIT_COMMENT.into());

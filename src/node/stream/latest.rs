@@ -206,8 +206,16 @@ impl Stream {
             let message = messages.iter().find(|message| message.topic == topic).map(Arc::as_ref);
             self.encode_change(&topic, change.as_ref(), message, &mut events);
         }
-        if !events.is_empty() {
-            self.registration.record_retained_messages_omitted(self.position);
+        if events.is_empty() {
+            return Ok(());
+        }
+
+        self.registration.record_retained_messages_omitted(self.position);
+        if messages.is_empty() {
+            // Unlike a message, a deletion doesn't always end a poll, since every poll at its position repeats it.
+            self.queue(events.as_bytes().into());
+            self.count_page(events.len() as u64);
+        } else {
             self.push_page(events.as_bytes().into());
         }
         Ok(())
@@ -237,7 +245,11 @@ impl Stream {
         if change.is_deleted {
             // If the topic was created again, a client that resumes after the deletion still needs its message.
             let backlog = if newest.is_some() { backlog_before } else { id.backlog.clone() };
-            frame::control(&Control::Topic { topic, deleted: true }, EventId { cursor: id.cursor, backlog }, out);
+            let deletion = Control::Topic { topic, deleted: true };
+            frame::control(&deletion, EventId { cursor: id.cursor, backlog }, out);
+            if let Some(poll) = self.poll_mut() {
+                poll.note_control_event(&deletion);
+            }
         }
         if let Some(message) = newest {
             frame::message_with_id(message, self.node.epoch(), self.format, id, out);
