@@ -30,9 +30,14 @@ pub(super) const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 /// An additional allowance for each topic of the workload with [many topics](super::many_topics).
 const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 2;
 
-/// An allowance for the Raft log, which keeps two files of up to 16 MiB here, and for one segment with the metadata of
-/// deleted topics.
-const DISK_SLACK_KIB: u64 = 48 * KIB;
+/// How many files the Raft log keeps for followers. Each has the scenario's checkpoint size.
+const LOG_FILES_KEPT: u64 = 4;
+
+/// The least allowance for the Raft log, whose files are preallocated, and may exceed a small size.
+const LOG_SLACK_KIB_MIN: u64 = 32 * KIB;
+
+/// An allowance for one segment with the metadata of deleted topics.
+const METADATA_SLACK_KIB: u64 = 16 * KIB;
 
 /// How large the message segments may be when no topic is left.
 const SEGMENTS_BYTES_MAX: u64 = MIB;
@@ -153,10 +158,11 @@ async fn leftover(testbed: &Testbed, client: &mut WorkloadClient, node: &Node, b
     // Messages and stores that were set aside have their own checks.
     let other_disk_kib = now.disk_kib.saturating_sub((segments_bytes(node) + set_aside_bytes(node)) / KIB);
     let memory_slack_kib = MEMORY_SLACK_KIB + MEMORY_SLACK_PER_TOPIC_KIB * testbed.scenario.extra_topics as u64;
+    let log_slack_kib = (LOG_FILES_KEPT * testbed.scenario.checkpoint_bytes / KIB).max(LOG_SLACK_KIB_MIN);
     let limits = [
         ("descriptors", now.descriptors, before.descriptors + DESCRIPTORS_SLACK),
         ("KiB of memory", now.memory_kib, before.memory_kib + memory_slack_kib),
-        ("KiB of disk", other_disk_kib, before.disk_kib + DISK_SLACK_KIB),
+        ("KiB of disk", other_disk_kib, before.disk_kib + log_slack_kib + METADATA_SLACK_KIB),
         ("bytes of segments", segments_bytes(node), segments_bytes_max(testbed)),
     ];
     if let Some((what, used, limit)) = limits.into_iter().find(|(_, used, limit)| used > limit) {
