@@ -68,12 +68,17 @@ class Publish {
     this.#page.hasMetBroker = true
 
     const log = broker.logOf(id)
-    const stored = log.entryAt(id).value as Value
+    const entry = log.entryAt(id)
+    const stored = entry.value as Value
     const isReplaced = latest && stored.latest && stored.call > call
     if (isReplaced) return journal.record('replaced', this.#label)
 
-    // A `latest` value has no idempotency key, so a retry may store it again.
-    const values = log.select([this.#topic]).map(({value}) => value as Value)
+    // A deletion takes the topic's idempotency keys with it, and a `latest` value has none, so a retry may store it again.
+    const deletion = log.deletions.findLast(({topic, position}) => topic === this.#topic && position < entry.position)
+    const values = log
+      .select([this.#topic])
+      .filter(({position}) => position > (deletion?.position ?? 0))
+      .map(({value}) => value as Value)
     const [first, ...later] = values.filter((value) => value.tab === tab && value.call >= call)
     const mayRepeat = latest && !this.#page.world.isUnhindered
     const isOnce = mayRepeat || later.every((value) => value.call > call)
