@@ -1,7 +1,7 @@
 """`Client` and `AsyncClient`. Both are thin wrappers around the same coroutines: `_io` explains how."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
-from typing import Never, Self, Unpack
+from typing import Never, Self, Unpack, overload
 
 import httpx
 
@@ -9,7 +9,7 @@ from ._backlog import Backlog
 from ._io import AsyncIO, BlockingIO, as_blocking, run
 from ._json import Codec, Encoder
 from ._members import Member, get_members, is_online
-from ._messages import Acknowledgement, Event, NewMessage
+from ._messages import Acknowledgement, Event, NewMessage, Reset
 from ._names import Names, listed
 from ._options import check_client_options
 from ._pipe import PIPE_PATIENCE, PipeResult, pipe
@@ -125,9 +125,19 @@ class Client:
         """
         return run(self._queues.publish_all(messages, patience))
 
+    @overload
+    def subscribe(
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
+    ) -> Generator[Event]: ...
+
+    @overload
+    def subscribe(
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool
+    ) -> Generator[Event | Reset]: ...
+
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool = False
-    ) -> Generator[Event]:
+    ) -> Generator[Event | Reset]:
         """Yields the events of the given topics. If a node fails, the subscription resumes automatically.
 
         By default, the subscription gets the messages that are published after this call, even if your loop begins
@@ -320,9 +330,19 @@ class AsyncClient:
         """The async version of `Client.publish_all`."""
         return await self._queues.publish_all(messages, patience)
 
+    @overload
+    def subscribe(
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
+    ) -> AsyncGenerator[Event]: ...
+
+    @overload
+    def subscribe(
+        self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool
+    ) -> AsyncGenerator[Event | Reset]: ...
+
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None, latest: bool = False
-    ) -> AsyncGenerator[Event]:
+    ) -> AsyncGenerator[Event | Reset]:
         """The async version of `Client.subscribe`."""
         return Subscription(self._session, listed(*topics), listed(match), after, tail, latest).events()
 

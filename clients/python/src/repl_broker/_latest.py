@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
 
-from ._messages import Event, Message, Ready
+from ._messages import Event, Message, Ready, Reset
 
 # A subscription reconnects if a message is this many seconds late, and then gets the newest values.
 LATE = 1.0
@@ -28,7 +28,7 @@ class Lateness:
         with suppress(KeyError, ValueError):
             self._ahead = datetime.fromisoformat(headers["Repl-Time"]).timestamp() - self._opened_at
 
-    def is_late(self, event: Event) -> bool:
+    def is_late(self, event: Event | Reset) -> bool:
         """Whether to reconnect after this event. That waits for `Ready`, which a slow loop would otherwise never get."""
         self._is_ready |= isinstance(event, Ready)
         if not isinstance(event, Message):

@@ -95,5 +95,5 @@ class Reset:
     id: str
 
 
-Event = Message | Gap | Deleted | Ended | Ready | Reset
+Event = Message | Gap | Deleted | Ended | Ready
 """A subscription can start `after` the `id` of any event, on any node. An id from `latest` needs `latest` again."""

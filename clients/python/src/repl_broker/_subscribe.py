@@ -62,7 +62,7 @@ class Subscription:
         # The topics whose end was already delivered. The broker repeats `repl.end` on each connection.
         self._ended: set[str] = set()
 
-    async def events(self) -> AsyncGenerator[Event]:
+    async def events(self) -> AsyncGenerator[Event | Reset]:
         io = self._session.io
         attempts = self._attempts
 
@@ -123,7 +123,7 @@ class Subscription:
             self._resumable = id
             raise Reopen
 
-    def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
+    def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event | Reset]:
         try:
             for event in parser.feed(chunk):
                 data = parse(event.data)
@@ -145,7 +145,7 @@ class Subscription:
         except (ValueError, LookupError, TypeError) as error:
             raise self._attempts.error("not-a-broker", f"an event is unreadable: {error!r}") from error
 
-    def _note_delivery(self, event: Event) -> None:
+    def _note_delivery(self, event: Event | Reset) -> None:
         self._session.has_met_broker = True
         self._resumable = event.id
         if self._start:
@@ -174,7 +174,7 @@ class Subscription:
                     self._start = None
         return True
 
-    def _interpret(self, event: StreamEvent, data: dict[str, Any]) -> Iterator[Event]:
+    def _interpret(self, event: StreamEvent, data: dict[str, Any]) -> Iterator[Event | Reset]:
         id = event.id
         match event.type:
             case "repl.ready":
