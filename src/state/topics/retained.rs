@@ -63,6 +63,9 @@ impl RetainedMessages {
         }
     }
 
+    // This and the next two functions return a reference into either `self` or the heap. Rust 1.100 miscompiles such a
+    // function if it inlines it for a topic on the stack: the release build read the address in `Queued` as a position.
+    #[inline(never)]
     pub(in crate::state) fn oldest(&self) -> Option<&MessageMeta> {
         match &self.0 {
             Repr::Empty(_) => None,
@@ -71,6 +74,7 @@ impl RetainedMessages {
         }
     }
 
+    #[inline(never)]
     pub(in crate::state) fn newest(&self) -> Option<&MessageMeta> {
         match &self.0 {
             Repr::Empty(_) => None,
@@ -79,6 +83,7 @@ impl RetainedMessages {
         }
     }
 
+    #[inline(never)]
     pub(in crate::state) fn get(&self, seq: u64) -> Option<&MessageMeta> {
         match &self.0 {
             Repr::Empty(_) => None,
