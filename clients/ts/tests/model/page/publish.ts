@@ -74,10 +74,10 @@ class Publish {
     if (isReplaced) return journal.record('replaced', this.#label)
 
     // A deletion takes the topic's idempotency keys with it, and a `latest` value has none, so a retry may store it again.
-    const deletion = log.deletions.findLast(({topic, position}) => topic === this.#topic && position < entry.position)
+    const deletions = log.deletions.filter(({topic, position}) => topic === this.#topic && position < entry.position)
     const values = log
       .select([this.#topic])
-      .filter(({position}) => position > (deletion?.position ?? 0))
+      .filter(({position}) => position > (deletions.at(-1)?.position ?? 0))
       .map(({value}) => value as Value)
     const [first, ...later] = values.filter((value) => value.tab === tab && value.call >= call)
     const mayRepeat = latest && !this.#page.world.isUnhindered
