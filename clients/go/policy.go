@@ -32,7 +32,7 @@ type situation struct {
 	rejections   int    // How many earlier rejections of the request a probe has confirmed.
 }
 
-// decide is the retry policy of all clients: the table in docs/protocol.md. A failover moves the whole client.
+// decide is the retry policy of all clients: the table in docs/reference/protocol.md. A failover moves the whole client.
 func decide(failure *Error, s situation) (next action, failover bool) {
 	renewOrFail := fail
 	if s.newToken {

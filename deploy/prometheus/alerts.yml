@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations.md has a section on each: what it means, and what to do.
+# Alert rules for Prometheus. docs/reference/operations.md has a section on each: what it means, and what to do.
 #
 # For nodes with `--metrics-listen ADDRESS:7377`, which needs no token:
 #
@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is down or unreachable'
-          runbook: docs/operations.md#a-node-is-down
+          runbook: docs/reference/operations.md#a-node-is-down
 
       - alert: ReplMemberDown
         expr: max by (node) (repl_node_up) == 0
@@ -24,7 +24,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'no other node can reach node {{ $labels.node }}: `repl check` says why'
-          runbook: docs/operations.md#a-node-is-down
+          runbook: docs/reference/operations.md#a-node-is-down
 
       # A node that has just started reports node_cut_off instead of an outage, as long as writes work at other nodes.
       - alert: ReplNoLeader
@@ -33,7 +33,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has no leader that can commit: nothing can be written; bring back the other nodes, or the network'
-          runbook: docs/operations.md#no-leader
+          runbook: docs/reference/operations.md#no-leader
 
       - alert: ReplNodeCutOff
         expr: max by (node) (repl_health_finding{code="node_cut_off"})
@@ -41,7 +41,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} is running, but has no link with the leader: check its peer address and the network'
-          runbook: docs/operations.md#no-leader
+          runbook: docs/reference/operations.md#no-leader
 
       - alert: ReplTwoClusters
         expr: max by (instance) (repl_health_finding{code="two_clusters"})
@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} is a cluster of its own, but is meant to be a member of another one: `repl check` says what to do'
-          runbook: docs/operations.md#two-clusters-at-one-address
+          runbook: docs/reference/operations.md#two-clusters-at-one-address
 
       - alert: ReplRolloutHeld
         expr: max by (node) (repl_health_finding{code="rollout_held"})
@@ -57,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the new node {{ $labels.node }} stays unready while a voter is down: bring that one back, or remove it'
-          runbook: docs/operations.md#a-new-node-fails-its-readiness-check
+          runbook: docs/reference/operations.md#a-new-node-fails-its-readiness-check
 
       - alert: ReplNodeBehind
         expr: max by (node) (repl_health_finding{code="node_lags"})
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} lags behind: check its disk, CPU and network'
-          runbook: docs/operations.md#replication-lag
+          runbook: docs/reference/operations.md#replication-lag
 
       - alert: ReplDiskFull
         expr: max by (node) (repl_health_finding{code="disk_full"})
@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} has a full disk: free some space'
-          runbook: docs/operations.md#the-disk-is-full-or-fails
+          runbook: docs/reference/operations.md#the-disk-is-full-or-fails
 
       - alert: ReplSpaceLow
         expr: max by (code, node) (repl_health_finding{code=~"disk_low|total_limit"})
@@ -81,14 +81,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'space for messages is running out ({{ $labels.code }}): delete topics, lower their retention, or add room'
-          runbook: docs/operations.md#low-disk-space
+          runbook: docs/reference/operations.md#low-disk-space
 
       - alert: ReplPublishesRefused
         expr: sum(increase(repl_http_problems_total{code="storage-full"}[1m])) > 0 or max(repl_health_finding{code="publishes_refused"})
         labels: {severity: critical}
         annotations:
           summary: 'publishes are refused for lack of space: delete topics, lower their retention, or add room'
-          runbook: docs/operations.md#low-disk-space
+          runbook: docs/reference/operations.md#low-disk-space
 
       - alert: ReplStoreDamaged
         expr: max by (node) (repl_health_finding{code="store_damaged"})
@@ -96,7 +96,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} has damaged messages that no other node has given it: check its disk'
-          runbook: docs/operations.md#stored-messages-are-damaged
+          runbook: docs/reference/operations.md#stored-messages-are-damaged
 
       - alert: ReplStoreSetAside
         expr: max by (node) (repl_health_finding{code="store_set_aside"})
@@ -104,7 +104,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} keeps damaged files that were set aside: check its disk'
-          runbook: docs/operations.md#a-damaged-store-was-replaced
+          runbook: docs/reference/operations.md#a-damaged-store-was-replaced
 
       # The finding lasts less than a minute, since the node then ends the backup.
       - alert: ReplBackupStalled
@@ -112,7 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a backup of node {{ $labels.node }} was not read, and may have failed: check the job that saves it'
-          runbook: docs/operations.md#a-backup-stalls
+          runbook: docs/reference/operations.md#a-backup-stalls
 
       - alert: ReplEraseOverdue
         expr: max by (node) (repl_health_finding{code="erase_overdue"})
@@ -120,7 +120,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} may keep deleted messages for longer than --erase-within'
-          runbook: docs/operations.md#data-erasure-is-overdue
+          runbook: docs/reference/operations.md#data-erasure-is-overdue
 
       - alert: ReplMemoryLow
         expr: max by (node) (repl_health_finding{code="memory_low"})
@@ -128,7 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} is near its memory limit: raise it'
-          runbook: docs/operations.md#running-out-of-memory
+          runbook: docs/reference/operations.md#running-out-of-memory
 
       - alert: ReplDiskStalled
         expr: max by (node) (repl_health_finding{code="disk_stalled"})
@@ -136,7 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the disk of node {{ $labels.node }} has stopped completing writes: check its volume'
-          runbook: docs/operations.md#the-disk-is-full-or-fails
+          runbook: docs/reference/operations.md#the-disk-is-full-or-fails
 
       - alert: ReplConnectionLimit
         expr: max by (node) (repl_health_finding{code="connection_limit"})
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} refuses new streams: raise --max-connections, or add a node'
-          runbook: docs/operations.md#connection-limit-reached
+          runbook: docs/reference/operations.md#connection-limit-reached
 
       - alert: ReplStreamHeadroomLow
         expr: max(repl_health_finding{code="stream_headroom_low"})
@@ -152,7 +152,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'if a node fails, the others cannot take all of its streams: add a node, or raise --max-connections'
-          runbook: docs/operations.md#connection-limit-reached
+          runbook: docs/reference/operations.md#connection-limit-reached
 
       - alert: ReplLimitReached
         expr: max by (node) (repl_health_finding{code="limit_reached"})
@@ -160,7 +160,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a limit of node {{ $labels.node }} keeps refusing: `repl check` names the setting and the client'
-          runbook: docs/operations.md#a-limit-is-exceeded-repeatedly
+          runbook: docs/reference/operations.md#a-limit-is-exceeded-repeatedly
 
       - alert: ReplRequestFlood
         expr: max by (node) (repl_health_finding{code="request_flood"})
@@ -168,7 +168,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} keeps refusing requests, because callers without permission hold too much memory'
-          runbook: docs/operations.md#a-flood-of-requests-without-permission
+          runbook: docs/reference/operations.md#a-flood-of-requests-without-permission
 
       - alert: ReplSignInFails
         expr: max by (node) (repl_health_finding{code=~"issuer_unreachable|auth_unreachable|auth_response_invalid"})
@@ -176,7 +176,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} gets no valid response from --token-jwks-url or --auth-url: check that service'
-          runbook: docs/operations.md#the-token-issuer-or-the-auth-url-is-down
+          runbook: docs/reference/operations.md#the-token-issuer-or-the-auth-url-is-down
 
       - alert: ReplOutboxFails
         expr: max(repl_health_finding{code="outbox_failing"}) or max(repl_outbox_lag_seconds) > 60
@@ -184,7 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'rows of the outbox wait: `repl check` says why'
-          runbook: docs/operations.md#the-outbox-fails
+          runbook: docs/reference/operations.md#the-outbox-fails
 
       # A wait ends after 30 seconds, so this has no `for`.
       - alert: ReplOutboxHeld
@@ -192,7 +192,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'rows of the outbox have waited for the webhook: its receiver is too slow, or down'
-          runbook: docs/operations.md#the-outbox-waits-for-the-webhook
+          runbook: docs/reference/operations.md#the-outbox-waits-for-the-webhook
 
       - alert: ReplOutboxRowsRefused
         expr: max(repl_health_finding{code="outbox_rows_refused"})
@@ -200,7 +200,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the outbox has rows that could not be published: their column `refused` says why'
-          runbook: docs/operations.md#outbox-rows-are-rejected
+          runbook: docs/reference/operations.md#outbox-rows-are-rejected
 
       - alert: ReplWebhookFails
         expr: max(repl_health_finding{code="webhook_failing"})
@@ -208,7 +208,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'messages wait for the webhook: `repl check` says why'
-          runbook: docs/operations.md#the-webhook-fails
+          runbook: docs/reference/operations.md#the-webhook-fails
 
       - alert: ReplWebhookLostMessages
         expr: max(repl_health_finding{code="webhook_messages_lost"})
@@ -216,7 +216,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'messages were gone before the webhook had delivered them: `repl check` names their topics'
-          runbook: docs/operations.md#the-webhook-has-lost-messages
+          runbook: docs/reference/operations.md#the-webhook-has-lost-messages
 
       - alert: ReplPresenceLogMissing
         expr: max(repl_health_finding{code="presence_log_lost"})
@@ -224,7 +224,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'joins and leaves are lost: create the topic that `presenceLog` names'
-          runbook: docs/operations.md#a-presence-log-is-missing
+          runbook: docs/reference/operations.md#a-presence-log-is-missing
 
       - alert: ReplTopicsRunOut
         expr: max(repl_health_finding{code="topic_limit"})
@@ -232,7 +232,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the topics are used: raise `--max-topics`, or let topics expire'
-          runbook: docs/operations.md#topic-limit-reached
+          runbook: docs/reference/operations.md#topic-limit-reached
 
       - alert: ReplMembersRunOut
         expr: max(repl_health_finding{code="member_limit"})
@@ -240,7 +240,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the places for members are used: raise `--max-members`'
-          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
+          runbook: docs/reference/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplRoomFull
         expr: max(repl_health_finding{code="room_full"})
@@ -248,7 +248,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a topic has 5,000 members, and further readers appear offline: `repl check` names it'
-          runbook: docs/operations.md#a-topic-has-too-many-presence-members
+          runbook: docs/reference/operations.md#a-topic-has-too-many-presence-members
 
       - alert: ReplTicketsRunOut
         expr: max(repl_health_finding{code="ticket_limit"})
@@ -256,7 +256,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the tickets are used: raise `--max-tickets`'
-          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
+          runbook: docs/reference/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplSubscriptionsRunOut
         expr: max(repl_health_finding{code="subscription_limit"})
@@ -264,7 +264,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the places for subscriptions of the hub are used: raise `--mercure-max-subscriptions`'
-          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
+          runbook: docs/reference/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplRevocationsRunOut
         expr: max(repl_health_finding{code="revocation_limit"})
@@ -272,7 +272,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'half of the revocations are used: lower `--token-life-max`, or raise `--max-revocations`'
-          runbook: docs/operations.md#revocation-limit-reached
+          runbook: docs/reference/operations.md#revocation-limit-reached
 
       - alert: ReplSettingsDiffer
         expr: max(repl_health_finding{code="settings_differ"})
@@ -280,7 +280,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'nodes differ in a setting that must be the same: `repl check` says which'
-          runbook: docs/operations.md#nodes-have-different-settings
+          runbook: docs/reference/operations.md#nodes-have-different-settings
 
       - alert: ReplPoliciesNotSet
         expr: max(repl_health_finding{code="policies_not_set"})
@@ -288,7 +288,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'declared policies are not set: `repl check` says why'
-          runbook: docs/operations.md#configured-policies-are-not-applied
+          runbook: docs/reference/operations.md#configured-policies-are-not-applied
 
       - alert: ReplRemovedNode
         expr: max by (node) (repl_health_finding{code="removed_node"})
@@ -296,7 +296,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} was removed, and has been started again: disable it, or empty its data directory'
-          runbook: docs/operations.md#a-removed-node-was-restarted
+          runbook: docs/reference/operations.md#a-removed-node-was-restarted
 
       - alert: ReplPeerUnreachable
         expr: max by (node) (repl_health_finding{code="peer_unreachable"})
@@ -304,7 +304,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} cannot reach the peer address of a running node: `repl check` names it'
-          runbook: docs/operations.md#a-peer-address-is-unreachable
+          runbook: docs/reference/operations.md#a-peer-address-is-unreachable
 
       - alert: ReplNameUnresolved
         expr: max by (node) (repl_health_finding{code="name_unresolved"})
@@ -312,7 +312,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} cannot resolve the host name of a running node: repair DNS before you restart any node'
-          runbook: docs/operations.md#a-host-name-is-unresolved
+          runbook: docs/reference/operations.md#a-host-name-is-unresolved
 
       - alert: ReplJoinAddressReused
         expr: max by (instance) (repl_health_finding{code="join_address_reused"})
@@ -320,7 +320,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the `--join` of {{ $labels.instance }} leads to another cluster: remove that address'
-          runbook: docs/operations.md#two-clusters-at-one-address
+          runbook: docs/reference/operations.md#two-clusters-at-one-address
 
       - alert: ReplTaskRestarted
         expr: max by (node) (repl_health_finding{code="task_restarted"})
@@ -328,7 +328,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a background task of node {{ $labels.node }} has crashed: report the bug with its log'
-          runbook: docs/operations.md#a-background-task-was-restarted
+          runbook: docs/reference/operations.md#a-background-task-was-restarted
 
       # A rolling restart of five voters can move the leadership five times.
       - alert: ReplLeaderChanges
@@ -336,7 +336,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has seen {{ $value }} elections in 15 minutes'
-          runbook: docs/operations.md#frequent-leader-elections
+          runbook: docs/reference/operations.md#frequent-leader-elections
 
       - alert: ReplSlowDisk
         expr: rate(repl_log_fsync_duration_seconds_sum[5m]) / rate(repl_log_fsync_duration_seconds_count[5m]) > 0.05
@@ -344,7 +344,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'an fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }}'
-          runbook: docs/operations.md#the-disk-is-slow
+          runbook: docs/reference/operations.md#the-disk-is-slow
 
       - alert: ReplErrors
         expr: |
@@ -354,7 +354,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail with 5xx'
-          runbook: docs/operations.md#requests-fail-with-5xx-errors
+          runbook: docs/reference/operations.md#requests-fail-with-5xx-errors
 
       - alert: ReplSubscribersBehind
         expr: rate(repl_subscriptions_behind_total[5m]) > 1
@@ -362,7 +362,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: 'subscribers on {{ $labels.instance }} are too slow for live messages'
-          runbook: docs/operations.md#subscribers-are-too-slow
+          runbook: docs/reference/operations.md#subscribers-are-too-slow
 
       - alert: ReplConnectionsRefused
         expr: rate(repl_http_connections_closed_total{reason=~"full|address|rate"}[5m]) > 0
@@ -370,7 +370,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} refuses connections ({{ $labels.reason }})'
-          runbook: docs/operations.md#connection-limit-reached
+          runbook: docs/reference/operations.md#connection-limit-reached
 
       - alert: ReplClockWrong
         expr: abs(repl_clock_offset_seconds) > 10
@@ -378,7 +378,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the clock of {{ $labels.instance }} and cluster time are {{ $value | humanizeDuration }} apart'
-          runbook: docs/operations.md#clock-skew
+          runbook: docs/reference/operations.md#clock-skew
 
       - alert: ReplCertificateExpires
         expr: |
@@ -387,11 +387,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
-          runbook: docs/operations.md#a-certificate-expires
+          runbook: docs/reference/operations.md#a-certificate-expires
 
       - alert: ReplFileRejected
         expr: max by (node) (repl_health_finding{code="file_rejected"})
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} has rejected a changed certificate, key or secret, and would fail to restart'
-          runbook: docs/operations.md#a-changed-file-was-rejected
+          runbook: docs/reference/operations.md#a-changed-file-was-rejected

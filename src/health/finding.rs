@@ -84,7 +84,7 @@ impl FindingCode {
         matches!(self, Self::NoQuorum | Self::NoLeader | Self::TwoClusters)
     }
 
-    /// The anchor of the section in `docs/operations.md` that explains the finding.
+    /// The anchor of the section in `docs/reference/operations.md` that explains the finding.
     fn section(self) -> &'static str {
         match self {
             Self::NoQuorum | Self::NoLeader | Self::NodePartitioned => "no-leader",

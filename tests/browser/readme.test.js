@@ -82,7 +82,7 @@ const HUB = {
   ...MERCURE.codeBlocks('Try it', 'sh', 'dev', 'subscribe', 'publish'),
   ...MERCURE.codeBlocks('Move from another hub', 'sh', 'serve'),
 }
-const READER = Document.of('docs/protocol.md').codeBlocks('A whole client', 'js', 'program')
+const READER = Document.of('docs/reference/protocol.md').codeBlocks('A whole client', 'js', 'program')
 const SERVED = Document.of('examples/eventsource/README.md').codeBlocks('', 'sh', 'serve')
 const EXAMPLES = {
   chat: Document.of('examples/chat/README.md').codeBlocks('', 'sh', 'run'),
@@ -105,7 +105,7 @@ const ELSEWHERE = [
   ['docs/reverse-proxy.md', 'HAProxy', 'haproxy', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Caddy', 'caddyfile', 'proxies.test.js'],
   ...['sh', 'js', 'sql', 'diff'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
-  ...['backups', 'monitoring', 'operations', 'upgrading'].map((page) => [`docs/${page}.md`, undefined, 'sh', 'tests/guides']),
+  ...['backups', 'monitoring', 'reference/operations', 'upgrading'].map((page) => [`docs/${page}.md`, undefined, 'sh', 'tests/guides']),
   ['docs/containers.md', undefined, 'sh', 'tests/containers'],
   ['docs/systemd.md', undefined, 'sh', 'tests/machine'],
   ['docs/kubernetes.md', undefined, 'sh', 'tests/kubernetes'],

@@ -24,7 +24,7 @@ const STEPS = {
   ...GUIDE.codeBlocks('Add the outbox and the webhook', 'sql', 'insert'),
   ...GUIDE.codeBlocks('On a platform', 'sh', 'platform'),
   ...Document.of('docs/upgrading.md').codeBlocks('Rolling restart', 'sh', 'restart'),
-  ...Document.of('docs/operations.md').codeBlocks("A message didn't arrive", 'sh', 'lookUp'),
+  ...Document.of('docs/reference/operations.md').codeBlocks("A message didn't arrive", 'sh', 'lookUp'),
 }
 const PROXY_DIFFS = GUIDE.codeBlocks('Put a proxy in front', 'diff', ...Object.keys(PROXIES))
 

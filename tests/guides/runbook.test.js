@@ -11,7 +11,7 @@ const STEPS = {
   ...BACKUPS.codeBlocks('Restore a backup', 'sh', 'list', 'moveAside', 'restore', 'start'),
   ...BACKUPS.codeBlocks('Recover a data directory', 'sh', 'recover'),
   ...BACKUPS.codeBlocks('Clone production into staging', 'sh', 'clone'),
-  ...Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'triage'),
+  ...Document.of('docs/reference/operations.md').codeBlocks('Where to look first', 'sh', 'triage'),
 }
 const ROTATION = Document.of('docs/security.md').codeBlocks('Rotate the cluster secret', 'sh', 'create', 'stop', 'start')
 

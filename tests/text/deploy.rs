@@ -31,13 +31,13 @@ fn every_metric_in_the_alerts_the_dashboard_and_the_autoscaler_exists() {
 
 #[test]
 fn every_alert_has_a_section_in_the_operations_guide() {
-    let headings: BTreeSet<String> = read("docs/operations.md")
+    let headings: BTreeSet<String> = read("docs/reference/operations.md")
         .lines()
         .filter_map(|line| line.strip_prefix("## "))
         .map(|heading| heading.to_lowercase().replace(',', "").replace(' ', "-"))
         .collect();
     let alerts = read("deploy/prometheus/alerts.yml");
-    let runbooks: Vec<_> = alerts.lines().filter_map(|line| line.split_once("docs/operations.md#")).collect();
+    let runbooks: Vec<_> = alerts.lines().filter_map(|line| line.split_once("docs/reference/operations.md#")).collect();
     assert_eq!(runbooks.len(), alerts.matches("- alert: ").count(), "each alert has a runbook");
     for (_, anchor) in runbooks {
         assert!(headings.contains(anchor), "{anchor} is none of {headings:?}");

@@ -1,4 +1,4 @@
-// The stream that a client's subscriptions with `latest` share: see "The latest values" in docs/protocol.md.
+// The stream that a client's subscriptions with `latest` share: see "The latest values" in docs/reference/protocol.md.
 import {connect, type Connection, type ConnectionSink} from './connection.js'
 import {withoutValues, type Cursor} from './cursor.js'
 import {parse} from './dispatcher.js'

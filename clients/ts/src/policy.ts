@@ -45,7 +45,7 @@ const UNREADABLE_ERRORS_MAX = 5
 /** Errors that CORS hides must also persist for this long, because they may come from a temporary rate limit. */
 const UNREADABLE_MS_MIN = 20_000
 
-/** The retry policy of docs/protocol.md, in the order of its table. */
+/** The retry policy of docs/reference/protocol.md, in the order of its table. */
 export function decide(error: UnavailableError, situation: Situation): Decision {
   const {code, status = 0, response} = error
   const {kind, isBrowser, isUnreadable, hasMetBroker, canRenew, probes, rejections, rejectedMs = Infinity} = situation

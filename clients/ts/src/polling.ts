@@ -1,4 +1,4 @@
-// Falls back to long polling behind a proxy that passes on only complete responses: see docs/protocol.md.
+// Falls back to long polling behind a proxy that passes on only complete responses: see docs/reference/protocol.md.
 import {connect, type Connection, type ConnectionSink} from './connection.js'
 import type {Context} from './context.js'
 import {parse} from './dispatcher.js'

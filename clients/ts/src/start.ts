@@ -1,5 +1,5 @@
 // Makes a subscription start at the call of `subscribe`, however long its stream takes to open. The stream begins a
-// little earlier, and the client skips what is older than the call in cluster time: see docs/protocol.md.
+// little earlier, and the client skips what is older than the call in cluster time: see docs/reference/protocol.md.
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {isNewer, type Place} from './cursor.js'

@@ -113,7 +113,6 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("upgrading", "Restart and upgrade", "docs/upgrading.md"),
             page!("monitoring", "Monitor", "docs/monitoring.md"),
             page!("console", "The console", "docs/console.md").nested(),
-            page!("operations", "Health warnings", "docs/operations.md"),
         ],
     },
     Chapter {
@@ -129,7 +128,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Look up",
         pages: &[
             page!("http", "HTTP API", "docs/reference/http.md"),
-            page!("protocol", "Stream protocol", "docs/protocol.md").nested(),
+            page!("protocol", "Stream protocol", "docs/reference/protocol.md").nested(),
             page!("problems", "Error codes", "docs/reference/problems.md").nested(),
             page!("mercure-hub", "Mercure behaviour", "docs/reference/mercure-hub.md").nested(),
             page!("typescript-api", "TypeScript API", "docs/reference/typescript.md"),
@@ -142,6 +141,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("authentication", "Authentication rules", "docs/reference/authentication.md").nested(),
             page!("commands", "Commands", "docs/reference/commands.md"),
             page!("output", "JSON output", "docs/reference/output.md").nested(),
+            page!("operations", "Health warnings", "docs/reference/operations.md"),
             page!("metrics", "Metrics", "docs/reference/metrics.md"),
         ],
     },

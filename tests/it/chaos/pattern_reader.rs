@@ -14,7 +14,7 @@ use crate::support::cluster::Message;
 /// subscribes to it.
 pub(super) const ROUNDS: &str = "many:rounds:kept";
 
-/// The most topics that a gap event names, according to docs/protocol.md.
+/// The most topics that a gap event names, according to docs/reference/protocol.md.
 pub(super) const GAP_TOPICS_MAX: usize = 100;
 
 /// The position of a message, and its topic.

@@ -24,7 +24,7 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
          A 503 means that the request had no effect. A 504 (`outcome-unknown`) means that the write may have been\n\
          applied: retry it with the same `Idempotency-Key`.\n\n\
          If a node is temporarily unable to serve a stream, it returns a 200 that ends immediately, so that the\n\
-         client reconnects (see [the protocol](../protocol.md)). With `format=raw`, it returns a 503 instead.",
+         client reconnects (see [the protocol](protocol.md)). With `format=raw`, it returns a 503 instead.",
     );
     let operations = parse_operations(api);
     for code in ErrorCode::ALL {
@@ -104,7 +104,7 @@ pub(super) fn operations(api: &Value) -> String {
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
          node. Fields with a `?` are optional. A request body with an unknown field is rejected. See \
-         [concepts](../concepts.md) for terms such as cursor and voter, [the protocol](../protocol.md) for the events of \
+         [concepts](../concepts.md) for terms such as cursor and voter, [the protocol](protocol.md) for the events of \
          streams, and [access control](../access.md) for tokens and permissions."
             .to_owned(),
         "Requests may carry a `traceparent` header (W3C Trace Context), and each error response (a *problem*) has the \

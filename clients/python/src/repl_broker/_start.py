@@ -2,7 +2,7 @@
 
 A node interprets "now", a duration and a tail relative to the arrival of the request. So the client asks for some extra
 history (the *margin*), computes the cluster time of the call from the header `Repl-Time`, and skips older messages: see
-docs/protocol.md. A gateway may hide that header. If a message is then replayed, the client can't tell its age, and
+docs/reference/protocol.md. A gateway may hide that header. If a message is then replayed, the client can't tell its age, and
 reopens the stream with a margin of about one round trip.
 """
 

@@ -1,4 +1,4 @@
-/** What the retry policy of docs/protocol.md requires of a client behind a firewall. */
+/** What the retry policy of docs/reference/protocol.md requires of a client behind a firewall. */
 import type {ClientKind} from './clients.js'
 import {isFirewall} from './faults.js'
 import type {Call, Failure} from './protocol.js'

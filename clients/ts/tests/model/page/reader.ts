@@ -7,7 +7,7 @@ import {isHistory, Ledger} from './ledger.js'
 import type {Page} from './page.js'
 import {Watch} from './watch.js'
 
-/** A stream that opens within this time counts as opening at the call: see docs/protocol.md. */
+/** A stream that opens within this time counts as opening at the call: see docs/reference/protocol.md. */
 const PROMPT_MS = 100
 
 /** Subscribes to messages. `onMessage` is the application's handler. */
@@ -107,7 +107,7 @@ class Reader extends Watch {
     if (this.#tail) this.#checkTail(this.#tail)
   }
 
-  /** Applies the exceptions for a subscription to the last or all retained messages, which docs/protocol.md lists. */
+  /** Applies the exceptions for a subscription to the last or all retained messages, which docs/reference/protocol.md lists. */
   #waiveWhileOpening(): void {
     if (this.#tail || this.#from === 'earliest')
       this.#ledger.waive((entry, log) => log.losses.get(entry) === 'recreated')
