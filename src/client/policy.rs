@@ -1,4 +1,4 @@
-//! The retry policy: what follows a failed attempt. It implements the table in docs/reference/protocol.md, and does no I/O.
+//! The retry policy: what follows a failed attempt. It is the table in docs/reference/protocol.md, and does no I/O.
 
 use std::time::Duration;
 

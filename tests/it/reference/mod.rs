@@ -97,8 +97,8 @@ fn help_explains_every_setting() {
     }
 }
 
-#[test]
-fn the_commands_page_is_up_to_date() {
+#[tokio::test]
+async fn the_commands_page_is_up_to_date() {
     let commands = [
         "",
         "pub",
@@ -185,6 +185,7 @@ fn the_commands_page_is_up_to_date() {
             let _ = writeln!(text, "\n[Shared options](#shared-options): {}.", flags.join(", "));
         }
     }
+    text += &output::section().await;
     golden::check_at("docs/reference/commands.md", &text);
 }
 

@@ -5,9 +5,7 @@ use std::fs;
 
 use serde_json::{Map, Value, json};
 
-use super::markdown::page;
 use crate::support::cluster::{Cluster, wait_until};
-use crate::support::golden;
 use crate::support::program::{repl, run_command};
 
 /// The fields of a document, with placeholders that show the type of each value.
@@ -23,8 +21,8 @@ fn shape(document: &Value) -> Value {
     }
 }
 
-#[tokio::test]
-async fn the_json_output_page_is_up_to_date() {
+/// The section of the commands' page that shows an example of each document.
+pub(super) async fn section() -> String {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let path = |name: &str| cluster.path(name).to_str().expect("UTF-8").to_owned();
     let (secret, settings, backup) = (cluster.write_token_secret(), path("repl.toml"), path("backup"));
@@ -80,13 +78,13 @@ async fn the_json_output_page_is_up_to_date() {
         ("token verify", &["--token-secret-file", &secret, "--user-subscribe", "user:{sub}", token], 0),
         ("token verify wrong", &["--token-secret-file", &secret], 1),
     ];
-    let mut text = page(
-        "JSON output",
-        "This page shows examples of what commands print with `--output json`. Most print one JSON document.\n\
+    let mut text = String::from(
+        "\n## JSON output\n\n\
+         These examples show what commands print with `--output json`. Most print one JSON document.\n\
          `repl sub`, `repl presence --follow`, and `repl pub` with several messages print one document per line.\n\
-         Errors go to standard error, and the [exit code](commands.md#exit-codes) gives the kind of failure.\n\n\
+         Errors go to standard error, and the [exit code](#exit-codes) gives the kind of failure.\n\n\
          Later releases may add fields, but existing fields keep their names and meaning. In the examples, `…`\n\
-         stands for any string and `0` for any number, and arrays show only their first item.",
+         stands for any string and `0` for any number, and arrays show only their first item.\n",
     );
     for (command, extra, code) in commands {
         let args: Vec<&str> = command.split(' ').chain(extra.iter().copied()).chain(["--output", "json"]).collect();
@@ -95,8 +93,8 @@ async fn the_json_output_page_is_up_to_date() {
         if !printed.is_empty() {
             let document: Value = serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{command}: {error}"));
             let document = serde_json::to_string_pretty(&shape(&document)).expect("JSON");
-            let _ = write!(text, "\n## repl {command}\n\n```json\n{document}\n```\n");
+            let _ = write!(text, "\n`repl {command}`:\n\n```json\n{document}\n```\n");
         }
     }
-    golden::check_at("docs/reference/output.md", &text);
+    text
 }
