@@ -127,7 +127,6 @@ const ELSEWHERE = [
   ['docs/testing.md', 'TypeScript', 'js', 'clients/ts/tests/server-guide.test.ts, but without Jest, which no suite installs'],
   ['docs/testing.md', undefined, 'python', 'clients/python/tests/test_testing.py'],
   ['docs/rights.md', undefined, 'sh', 'rights.test.js'],
-  ['docs/documents.md', undefined, 'sh', 'documents.test.js'],
   ...['sh', 'diff'].map((language) => ['docs/first-application.md', undefined, language, 'tests/guides']),
   ['docs/answers.md', undefined, 'sh', 'tests/guides'],
   ['docs/cursors.md', undefined, 'sh', 'tests/guides'],

@@ -31,7 +31,7 @@ endif
 
 # `make verify-core` leaves out the console, the examples, and the guides for other frameworks and languages.
 ifdef CORE_ONLY
-test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie documents failover http2 origins rights stalled streams)
+test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie failover http2 origins rights stalled streams)
 test-guides: ARGS = $(addsuffix .test.js,first-application agents production proxies runbook webhook)
 endif
 

@@ -59,8 +59,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         pages: &[
             page!("messages", "Publish and subscribe", "docs/messages.md"),
             page!("access", "Authentication", "docs/access.md"),
-            page!("rights", "Changing permissions", "docs/rights.md").nested(),
-            page!("documents", "Permissions per document", "docs/documents.md").nested(),
+            page!("rights", "Permissions per document", "docs/rights.md").nested(),
             page!("sessions", "Sessions", "docs/sessions.md").nested(),
             page!("identity-providers", "Identity providers", "docs/identity-providers.md").nested(),
             page!("lists", "Live lists", "docs/lists.md"),
