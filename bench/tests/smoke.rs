@@ -500,7 +500,7 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     assert!(!undecided.is_empty() && undecided.iter().all(|target| target["met"].is_null()), "{undecided:?}");
     assert!(own.iter().any(|target| target["met"].is_boolean() && text(target, "measured") != "–"), "{own:?}");
     let [page, targets_page] = [page, targets_page].map(|file| fs::read_to_string(file).expect("a page"));
-    assert!(page.contains("| repl-hub | ") && !page.contains("| nchan | "), "{page}");
+    assert!(page.contains("| repl-3 | ") && !page.contains("| nchan | "), "{page}");
     assert!(page.contains("| TLS, HTTP/2, gzip | repl | "), "{page}");
     assert!(page.contains("| repl | 8,000 | ") && page.contains("| listing | 50 | "), "{page}");
     assert!(targets_page.contains("against nchan | – |"), "{targets_page}");
