@@ -4,6 +4,11 @@
 //! therefore charged from its arrival until it turns out to be permitted, or until its response has left. A connection
 //! pays from its own allowance, and then from a pool that all connections share.
 //!
+//! A connection is *known* once one of its requests has been permitted, and only known connections may use the last
+//! part of the pool. The input that an unknown connection has sent is charged too, since `h2` may retain it. If that
+//! doesn't fit, the node stops reading until it has decided on the accepted requests, and closes the connection unless
+//! one of them is permitted.
+//!
 //! The listener knows no routes. A request counts as permitted once its handler reads its body, which handlers do only
 //! after their checks, or once its response is marked as [`Authorized`](crate::http::server::Authorized).
 
