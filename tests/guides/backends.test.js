@@ -11,7 +11,7 @@ const {NO_PYTHON, NO_SDKS, NO_PHP, NO_GO, NO_RUBY, NO_DOTNET} = process.env
 const skip = noBrowser || NO_PYTHON
 
 /** Each language, and the reason to skip it. */
-const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Ruby: NO_RUBY, 'C#': NO_DOTNET, 'Node.js': false}
+const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Ruby: NO_RUBY, 'C#': NO_DOTNET}
 
 /** Longer than a read buffer, with multi-byte characters that can straddle a buffer boundary. */
 const LONG = 'Grüße '.repeat(7_000)
