@@ -21,7 +21,9 @@ const ESCAPE_BYTES_MAX = 6
  * A message that keeps a topic from ending while its writer is busy. It is the first part of a value that is never
  * completed, so that raw streams and the clients leave it out.
  */
-export const HEARTBEAT = {value: '', headers: {[PART]: '1/2'}}
+export function heartbeat(): {value: string; headers: Record<string, string>} {
+  return {value: '', headers: {[PART]: '1/2'}}
+}
 
 /** The text of a value in a raw stream: a string as it is, and anything else as JSON. */
 export function textOf(value: unknown): string {

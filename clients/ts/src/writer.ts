@@ -5,7 +5,7 @@ import {contextOf} from './internals.js'
 import {linger, type Linger, type Lingerers} from './linger.js'
 import type {Acknowledgement} from './message.js'
 import {EVENT_CHARS_MAX} from './parser.js'
-import {HEARTBEAT, split, textOf} from './parts.js'
+import {heartbeat, split, textOf} from './parts.js'
 import type {Piece} from './progress.js'
 import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX, messageJson} from './publish.js'
 import {createPublisherQueue, type PublisherOptions} from './publisher.js'
@@ -154,7 +154,7 @@ export function createWriter(
     while (intervalMs) {
       const piecesBefore = pieces
       await sleep(systemClock, intervalMs, stopped)
-      if (pieces === piecesBefore && !stopped.aborted) enqueue(messageJson(HEARTBEAT))
+      if (pieces === piecesBefore && !stopped.aborted) enqueue(messageJson(heartbeat()))
     }
   }
 
