@@ -85,7 +85,7 @@ check-docs:
 
 # `find` prints something if a source is newer than the build, or if there is no build.
 client: $(INSTALL)
-	$(STEP) $(if $(shell find clients/ts/src clients/ts/*.json -newer clients/ts/dist/index.js 2>&1),tests/verify/npm-run clients/ts build,true)
+	$(STEP) $(if $(shell find clients/ts/src clients/ts/scripts clients/ts/*.json -newer clients/ts/dist/index.js 2>&1),tests/verify/npm-run clients/ts build,true)
 
 # All programs and tests at once: the suites run the program that is built for tests/it.
 build:
