@@ -1,5 +1,6 @@
 import {readFile} from 'node:fs/promises'
 import {createServer} from 'node:http'
+import {pipeline, Readable} from 'node:stream'
 
 const QUESTION_MAX = 1_000
 const BODY_MAX = 8_000
@@ -15,31 +16,39 @@ const FILES = {
 /** Modules of the broker's client. */
 const CLIENT = /^\/client\/([\w/-]+\.js)$/
 
-const CSP = `default-src 'self'; connect-src 'self' http: https:; frame-ancestors 'none'; base-uri 'none'`
+/** A run's id, and the route that stops it. */
+const RUN = /^\/answers\/([\w-]{1,64})(\/stop)?$/
 
-/** The server of the example: serves the page, and takes questions. Pages read the answers from the brokers. */
-export function createApp(answers, brokers) {
+const CSP = `default-src 'self'; frame-ancestors 'none'; base-uri 'none'`
+
+/** The server of the example: serves the page, and starts, relays and stops answers. */
+export function createApp(answers) {
   async function respond(request, response) {
     const [path] = request.url.split('?')
-    const route = `${request.method} ${path}`
-    if (route === 'GET /brokers') return sendJson(response, 200, brokers)
-    if (route === 'POST /questions') {
-      const question = await readQuestion(request)
-      if (question) return sendJson(response, 201, {id: await answers.ask(question)})
-      return sendJson(response, 400, {error: `Send a question with up to ${QUESTION_MAX} characters, as JSON.`})
+    const [, id, stop] = RUN.exec(path) ?? []
+    if (!id) return sendFile(response, path)
+
+    const user = 'demo' // YOUR SIGN-IN: get the user's id, or respond with 401.
+    if (request.method === 'POST' && stop) {
+      await answers.stop(user, id)
+      return response.writeHead(204).end()
     }
-    const [, module] = CLIENT.exec(path) ?? []
-    const [file, type] = module ? [`../../../clients/ts/dist/${module}`, JAVASCRIPT] : (FILES[path] ?? [])
-    const content = file && (await readFile(new URL(file, import.meta.url)).catch(() => undefined))
-    if (!content || request.method !== 'GET') return sendJson(response, 404, {error: 'Page not found.'})
-    response.writeHead(200, {'Content-Type': type, 'Cache-Control': 'no-cache', 'Content-Security-Policy': CSP})
-    response.end(content)
+    if (request.method === 'POST') {
+      const question = await readQuestion(request)
+      if (!question) return response.writeHead(400).end(`Send a question with up to ${QUESTION_MAX} characters, as JSON.`)
+      await answers.start(user, id, question)
+    }
+
+    const {status, headers, body} = await answers.read(user, id, request.headers['last-event-id'])
+    response.writeHead(status, Object.fromEntries(headers))
+    // A broken connection needs no handling: the run continues, and the page reconnects.
+    pipeline(Readable.fromWeb(body), response, () => {})
   }
 
   return createServer((request, response) => {
     respond(request, response).catch((error) => {
       console.error(error)
-      sendJson(response, 502, {error: 'The broker can’t be reached.'})
+      response.writeHead(500).end()
     })
   })
 }
@@ -60,7 +69,11 @@ async function readQuestion(request) {
   }
 }
 
-function sendJson(response, status, body) {
-  response.writeHead(status, {'Content-Type': 'application/json', 'Cache-Control': 'no-store'})
-  response.end(JSON.stringify(body))
+async function sendFile(response, path) {
+  const [, module] = CLIENT.exec(path) ?? []
+  const [file, type] = module ? [`../../../clients/ts/dist/${module}`, JAVASCRIPT] : (FILES[path] ?? [])
+  const content = file && (await readFile(new URL(file, import.meta.url)).catch(() => undefined))
+  if (!content) return response.writeHead(404).end('Page not found.')
+  response.writeHead(200, {'Content-Type': type, 'Cache-Control': 'no-cache', 'Content-Security-Policy': CSP})
+  response.end(content)
 }
