@@ -15,11 +15,12 @@ const FILES = new Map([...filesOf('/', 'page/'), ...filesOf('/client/', '../../c
 export function createApp({database, brokers}) {
   const routes = {'/brokers': () => brokers, '/orders': () => database.orders()}
   return createServer(({url}, response) => {
-    const file = FILES.get(url === '/' ? '/index.html' : url)
+    const [path] = url.split('?')
+    const file = FILES.get(path === '/' ? '/index.html' : path)
     response.setHeader('Cache-Control', 'no-store')
     response.setHeader('Content-Type', file ? TYPES[extname(file.pathname)] : 'application/json')
     if (file) createReadStream(file).pipe(response)
-    else if (routes[url]) response.end(JSON.stringify(routes[url]()))
+    else if (routes[path]) response.end(JSON.stringify(routes[path]()))
     else response.writeHead(404).end('{}')
   })
 }

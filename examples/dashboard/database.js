@@ -13,7 +13,7 @@ export class Database {
   #lastId = 1000
   #onCommit
 
-  /** @param onCommit Called with an order after each of its changes. Its version is one higher every time. */
+  /** @param onCommit Called with an order after each of its changes. */
   constructor(onCommit) {
     this.#onCommit = onCommit
   }
@@ -23,14 +23,14 @@ export class Database {
   }
 
   buy(customer, item, price) {
-    this.#commit({id: ++this.#lastId, version: 1, state: STATES[0], customer, item, price})
+    this.#commit({id: ++this.#lastId, state: STATES[0], customer, item, price})
   }
 
   /** Places or advances a random order. The fewer orders are open, the likelier a new one is. */
   simulateChange() {
     const order = this.orders()[Math.floor(Math.random() * OPEN_MAX)]
     if (!order) return this.buy(pick(CUSTOMERS), ...pick(Object.entries(GOODS)))
-    this.#commit({...order, version: order.version + 1, state: STATES[STATES.indexOf(order.state) + 1]})
+    this.#commit({...order, state: STATES[STATES.indexOf(order.state) + 1]})
   }
 
   #commit(order) {

@@ -55,7 +55,7 @@ class Shop {
 
   #state() {
     const lists = {paid: [], packed: [], sent: []}
-    for (const {id, version, state, customer} of this.database.orders()) lists[state].push(`#${id} ${version} ${customer}`)
+    for (const {id, state, customer} of this.database.orders()) lists[state].push(`#${id} ${customer}`)
     return Object.entries(lists).map(([state, orders]) => ({state, total: `${orders.length}`, orders: orders.sort()}))
   }
 }
@@ -65,7 +65,7 @@ function read() {
   const text = (element, selector) => element.querySelector(selector).textContent
   return [...document.querySelectorAll('section')].map((section) => {
     const cards = [...section.querySelectorAll('li')]
-    const order = (card) => `${text(card, '.number')} ${card.dataset.version} ${text(card, '.customer')}`
+    const order = (card) => `${text(card, '.number')} ${text(card, '.customer')}`
     return {state: section.querySelector('ol').id, total: text(section, '.total'), orders: cards.map(order).sort()}
   })
 }
@@ -105,10 +105,12 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   await page.unrouteAll({behavior: 'wait'})
 })
 
-test('the dashboard says when it is offline, loads without a broker, and catches up', {skip}, async (t) => {
+test('the dashboard says when it is paused or offline, loads without a broker, and catches up', {skip}, async (t) => {
   const shop = await Shop.start(t, await startCluster(t))
   const page = await browse(t, shop.url)
-  await nodeOf(page)
+  const url = await nodeOf(page)
+  for (const node of shop.nodes) if (node.url !== url) await node.kill()
+  await page.getByText('the cluster has no leader').waitFor()
   for (const node of shop.nodes) await node.kill()
   await page.locator('#connection[data-state=offline]').waitFor()
   shop.database.buy('Ada', 'Teapot', 34)
@@ -119,6 +121,32 @@ test('the dashboard says when it is offline, loads without a broker, and catches
   await published
   await shop.waitUntilShown(page)
   await nodeOf(page)
+})
+
+test('the dashboard says "live" only while it has the orders', {skip}, async (t) => {
+  const shop = await Shop.start(t, [await Broker.start(t)])
+  shop.database.buy('Ada', 'Teapot', 34)
+  await shop.simulateChanges(0)
+  const page = await browse(t, 'about:blank')
+  let isFailing = true
+  await page.route('**/orders', (route) => (isFailing ? route.fulfill({status: 500}) : route.continue()))
+  const failure = page.getByText('can’t load the orders')
+  await page.route('**/brokers', (route) => route.fulfill({status: 500}), {times: 1})
+  await Promise.all([page.waitForResponse(/\/sse\?/), page.goto(`${shop.url}?utm_source=mail`)])
+  await failure.waitFor()
+  assert.deepEqual(await page.locator('.total').allTextContents(), ['–', '–', '–'])
+  isFailing = false
+  await nodeOf(page)
+  await shop.waitUntilShown(page)
+
+  // The shop restarts, and another order gets the same id.
+  isFailing = true
+  shop.database.orders()[0].customer = 'Grace'
+  await shop.publisher.prepare()
+  await failure.waitFor()
+  isFailing = false
+  await nodeOf(page)
+  await shop.waitUntilShown(page)
 })
 
 test('the dashboard is accessible in light and dark, and fits a phone', {skip}, async (t) => {
