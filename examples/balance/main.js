@@ -20,15 +20,16 @@ const actions = {
 }
 
 async function respond(request, response) {
-  const [file, type] = FILES[request.url] ?? []
+  const [path] = request.url.split('?')
+  const [file, type] = FILES[path] ?? []
   if (file) {
     response.writeHead(200, {'Content-Type': type})
     return createReadStream(new URL(`page/${file}`, import.meta.url)).pipe(response)
   }
   let body = {}
   // `patienceMs` is how long to retry.
-  if (request.method === 'GET' && request.url === '/state') body = await demo.state({patienceMs: 1_000})
-  else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await json(request))
+  if (request.method === 'GET' && path === '/state') body = await demo.state({patienceMs: 1_000})
+  else if (request.method === 'POST' && actions[path]) await actions[path](await json(request))
   else response.statusCode = 404
   response.setHeader('Content-Type', 'application/json')
   response.end(JSON.stringify(body))

@@ -1,21 +1,41 @@
 /** How often nodes exchange their load. */
 const REFRESH_MS = 1_000
 
+/** A state that takes longer than this to arrive counts as unknown. */
+const STATE_TIMEOUT_MS = 3_000
+
 const list = document.getElementById('nodes')
+const status = document.getElementById('status')
 const error = document.getElementById('error')
+
+async function request(path, options) {
+  const response = await fetch(path, options).catch(() => {
+    throw new Error('The demo doesn’t respond.')
+  })
+  if (!response.ok) throw new Error(await response.text())
+  return response.json()
+}
 
 async function post(path, body = {}) {
   error.textContent = ''
-  const response = await fetch(path, {method: 'POST', body: JSON.stringify(body)})
-  if (!response.ok) error.textContent = await response.text()
+  await request(path, {method: 'POST', body: JSON.stringify(body)}).catch(({message}) => {
+    error.textContent = `That failed. ${message}`
+  })
   await refresh()
 }
 
 async function refresh() {
-  const response = await fetch('/state')
-  if (!response.ok) return
-  const {nodes, leader} = await response.json()
-  for (const node of nodes) render(node, leader)
+  try {
+    const {nodes, leader} = await request('/state', {signal: AbortSignal.timeout(STATE_TIMEOUT_MS)})
+    const items = nodes.map((node) => render(node, leader))
+    for (const item of [...list.children]) {
+      if (!items.includes(item)) item.remove()
+    }
+    status.textContent = ''
+  } catch ({message}) {
+    list.replaceChildren()
+    status.textContent = `The state of the nodes is unknown. ${message}`
+  }
 }
 
 function render({id, clientUrl, role, state, cpu, cores, connections, isLoaded, clients}, leader) {
@@ -38,9 +58,12 @@ function render({id, clientUrl, role, state, cpu, cores, connections, isLoaded, 
   const button = item.querySelector('button')
   button.textContent = isLoaded ? 'Remove load' : 'Add load'
   button.setAttribute('aria-pressed', String(isLoaded))
+  return item
 }
 
 document.getElementById('connect').addEventListener('click', () => post('/connect', {count: 30}))
 document.getElementById('disconnect').addEventListener('click', () => post('/disconnect'))
-refresh()
-setInterval(() => refresh().catch(() => {}), REFRESH_MS)
+for (;;) {
+  await refresh()
+  await new Promise((resolve) => setTimeout(resolve, REFRESH_MS))
+}
