@@ -11,7 +11,7 @@ import {Document, substitute} from './support/document.js'
 import {browse, openPage, skip} from './support/page.js'
 import {skipWithout} from './support/proxy.js'
 import {Shell} from './support/shell.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
 
@@ -525,25 +525,30 @@ test('the client in the protocol docs fails over between nodes and misses nothin
   assert.deepEqual(output.trim().split('\n').filter((line) => !line.startsWith('disconnected')), expected)
 })
 
-test('the example page shows messages in every window, and comes back after a restart', {skip}, async (t) => {
+test('the example page shows messages in every window, keeps a text that it fails to send, and comes back after a restart', {skip}, async (t) => {
   const node = await Broker.start(t)
   const file = new URL('examples/eventsource/index.html', ROOT)
   const windows = await Promise.all([1, 2].map(() => openPage(t, {file, query: `?broker=${node.url}`})))
-  // While the node is down, each reconnection attempt adds a line.
-  const shows = (page, text) => page.locator('li').getByText(text, {exact: true}).first().waitFor()
-  const say = async (page, text) => {
-    await page.locator('input').fill(text)
-    await page.locator('button').click()
-    for (const each of windows) await shows(each, text)
+  const [ada, bob] = windows
+  const send = async (page, text) => {
+    await page.getByLabel('Message').fill(text)
+    await page.getByRole('button').dblclick()
   }
-  await say(windows[0], 'hello')
-  await say(windows[1], '<b>hello</b> yourself')
+  const allShow = (...lines) => Promise.all(windows.map((page) => untilEqual('the messages', () => page.locator('li').allTextContents(), lines)))
+  await send(ada, 'hello')
+  await allShow('hello')
+  await send(bob, '<b>hello</b> yourself')
+  await allShow('hello', '<b>hello</b> yourself')
+
   await node.kill()
-  for (const each of windows) await shows(each, '— disconnected, reconnecting —')
+  for (const page of windows) await page.getByText('Disconnected').waitFor()
+  await send(ada, 'still there')
+  await ada.getByText('Sending failed').waitFor()
   await node.run()
-  await say(windows[0], 'still there')
-  const lines = (await windows[1].locator('li').allTextContents()).filter((text) => !text.startsWith('—'))
-  assert.deepEqual(lines, ['hello', '<b>hello</b> yourself', 'still there'])
+  await ada.getByRole('button').click()
+  await allShow('hello', '<b>hello</b> yourself', 'still there')
+  await ada.getByText('Connected', {exact: true}).waitFor()
+  await untilEqual('the field', () => ada.getByLabel('Message').inputValue(), '')
 })
 
 test('the EventSource example is served as its README says', {skip: skipWithout('python3')}, async (t) => {
