@@ -6,7 +6,7 @@ import {freePorts, REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
 import {configurationOf, runProxy, skipWithout} from '../browser/support/proxy.js'
-import {until} from '../browser/support/until.js'
+import {until, untilEqual} from '../browser/support/until.js'
 import {signIn} from './support/frameworks.js'
 import {HOST} from './support/site.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
@@ -48,7 +48,7 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
 
   await t.test('users see the cases of their company, their own notifications, and nothing after a sign-out', async (t) => {
     const broker = await start(t, DEVELOPMENT)
-    const [ada, bob, eve] = await Promise.all(['ada', 'bob', 'eve'].map((name) => signIn(t, workspace.pageUrl, name)))
+    const [ada, bob, eve] = await Promise.all(['Ada ', 'bob', 'eve'].map((name) => signIn(t, workspace.pageUrl, name)))
     await ada.getByText('Online: ada, bob', {exact: true}).waitFor()
     await eve.getByText('Online: eve', {exact: true}).waitFor()
     await add(ada, 'Printer <b>on fire</b>')
@@ -70,7 +70,36 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     await tab.getByRole('button', {name: 'Sign out'}).click()
     await ada.getByLabel('Name').waitFor()
     await shows(ada, [])
-    assert.deepEqual((await ada.pageErrors()).filter(({name}) => name === 'TypeError'), [])
+    for (const page of [ada, tab]) assert.deepEqual(await page.pageErrors(), [])
+  })
+
+  await t.test('the page says what has failed, and adds a case once', async (t) => {
+    await start(t, DEVELOPMENT)
+    const bob = await signIn(t, `${workspace.pageUrl}?utm_source=mail`, 'bob')
+    const addButton = bob.getByRole('button', {name: 'Add'})
+    let answer = (route) => route.abort()
+    await bob.route('**/cases', (route) => answer(route))
+    await bob.reload()
+    await bob.locator('#online', {hasText: 'bob'}).waitFor()
+    assert.equal(await bob.getByRole('status').textContent(), 'loading')
+    await bob.getByLabel('Title').fill('Printer')
+    await addButton.click()
+    await bob.getByRole('alert').getByText('That failed.').waitFor()
+
+    const clicked = Promise.withResolvers()
+    answer = (route) => clicked.promise.then(() => route.continue())
+    await addButton.dblclick()
+    clicked.resolve()
+    await shows(bob, ['Printer Close'])
+    await add(bob, 'Scanner')
+    await shows(bob, ['Printer Close', 'Scanner Close'])
+
+    // As after a restart of the backend, which forgets the sessions.
+    await bob.context().clearCookies()
+    await bob.getByRole('button', {name: 'Sign out'}).click()
+    await bob.getByLabel('Name').fill('Bbo')
+    await bob.getByRole('button', {name: 'Sign in'}).click()
+    await bob.getByText('Unknown name.').waitFor()
   })
 
   await t.test('its test passes, and fails once tokens allow all companies', async () => {
@@ -108,7 +137,8 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
 
 async function add(page, title) {
   await page.getByLabel('Title').fill(title)
-  await Promise.all([page.waitForResponse((response) => response.status() === 204), page.getByRole('button', {name: 'Add'}).click()])
+  await page.getByRole('button', {name: 'Add'}).click()
+  await untilEqual('the field', () => page.getByLabel('Title').inputValue(), '')
 }
 
 function shows(page, cases) {
