@@ -19,13 +19,20 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/problems
 
 /// Compares a response with the one on the page. With `UPDATE_GOLDENFILES=1` it writes the page instead.
 fn check_golden(response: &TestResponse) {
-    let mut found = format!("HTTP/1.1 {}\n", response.status);
-    for name in ["content-type", "retry-after", "allow", "www-authenticate"] {
+    // The page shows the status only in the body.
+    assert!(response.text().contains(&format!(r#""status":{},"#, response.status.as_u16())), "{}", response.text());
+    assert_eq!(response.header("content-type"), "application/problem+json");
+
+    let mut found = String::new();
+    for name in ["retry-after", "allow", "www-authenticate"] {
         if response.headers.contains_key(name) {
             let _ = writeln!(found, "{name}: {}", response.header(name));
         }
     }
-    let _ = write!(found, "\n{}", response.text());
+    if !found.is_empty() {
+        found.push('\n');
+    }
+    let _ = write!(found, "{}", response.text());
 
     let is_update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
     let heading = format!("\n## {}\n", response.code());

@@ -13,7 +13,7 @@ mod code;
 
 /// A section for each problem code, with an example. Only the unit tests in `src/http` can provoke every problem, so they check and
 /// write the examples. Here those of the `old` page are copied.
-pub(super) fn problems(api: &Value, old: &str) -> String {
+pub(super) fn problems(old: &str) -> String {
     let mut text = page(
         "Problems",
         "Errors are returned as `application/problem+json` (RFC 9457). Use the `code` field to tell errors apart: the\n\
@@ -24,24 +24,18 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
          A 503 means that the request had no effect. A 504 (`outcome-unknown`) means that the write may have been\n\
          applied: retry it with the same `Idempotency-Key`.\n\n\
          If a node is temporarily unable to serve a stream, it returns a 200 that ends immediately, so that the\n\
-         client reconnects (see [the protocol](protocol.md)). With `format=raw`, it returns a 503 instead.",
+         client reconnects (see [the protocol](protocol.md)). With `format=raw`, it returns a 503 instead.\n\n\
+         Each section gives the status and the cause, what to do, and an example of the body after any specific headers.\n\
+         [The HTTP API](http.md) lists the errors of each route.",
     );
-    let operations = parse_operations(api);
     for code in ErrorCode::ALL {
         let name = code.as_str();
-        let _ = write!(text, "\n## {name}\n\n{}: {}.\n\n", code.status().as_u16(), code.title());
-        text += &wrapped(&format!("- **When**: {}", code.condition().trim()), "  ");
-        text += &wrapped(&format!("- **What to do**: {}", code.advice().trim()), "  ");
-        if matches!(code, ErrorCode::PublishRate | ErrorCode::CreationRate) {
-            text += "- **Retry**: when the limit allows this request (`Retry-After`).\n";
-        } else if let Some(seconds) = code.retry_after_seconds() {
-            text += &format!("- **Retry**: after {seconds} s (`Retry-After`).\n");
-        }
-        let returned_by: Vec<_> = operations.iter().filter(|operation| operation.codes.contains(&name)).collect();
-        if (1..10).contains(&returned_by.len()) {
-            let links: Vec<_> = returned_by.iter().map(|operation| operation.link("http.md")).collect();
-            text += &wrapped(&format!("- **Returned by**: {}", links.join(", ")), "  ");
-        }
+        let (status, condition) = (code.status().as_u16(), code.condition().trim());
+        let _ = write!(text, "\n## {name}\n\n{}\n", wrapped(&format!("**{status}.** {condition}"), ""));
+        let is_rate_limit = matches!(code, ErrorCode::PublishRate | ErrorCode::CreationRate);
+        let retry = if is_rate_limit { "`Retry-After` says when the limit allows this request." } else { "" };
+        text += &wrapped(&format!("{} {retry}", code.advice()), "");
+
         let section = old.split_once(&format!("\n## {name}\n"));
         let example = section.and_then(|(_, section)| section.split_once("```text\n")?.1.split_once("```\n"));
         let (example, _) = example.expect("an example, which src/http/tests/problems.rs writes");
@@ -63,10 +57,15 @@ impl Operation<'_> {
         self.spec["summary"].as_str().expect("a summary")
     }
 
-    /// A link to its section on a page.
-    fn link(&self, page: &str) -> String {
+    /// A link to its section.
+    fn link(&self) -> String {
         let anchor = self.summary().to_lowercase().replace(' ', "-").replace('\'', "");
-        format!("[`{} {}`]({page}#{anchor})", self.method, self.path)
+        format!("[`{} {}`](#{anchor})", self.method, self.path)
+    }
+
+    /// The parameters in the query and the headers. The introduction describes those in the path.
+    fn parameters(&self) -> impl Iterator<Item = &Value> {
+        self.spec["parameters"].as_array().into_iter().flatten().filter(|parameter| parameter["in"] != "path")
     }
 }
 
@@ -84,8 +83,22 @@ fn parse_operations(api: &Value) -> Vec<Operation<'_>> {
 }
 
 /// Problems that any operation may return.
-const COMMON_PROBLEMS: [&str; 6] =
-    ["host-not-allowed", "internal", "unauthenticated", "invalid-token", "forbidden", "origin-not-allowed"];
+const COMMON_PROBLEMS: [&str; 7] = [
+    "host-not-allowed",
+    "local-only",
+    "internal",
+    "unauthenticated",
+    "invalid-token",
+    "forbidden",
+    "origin-not-allowed",
+];
+
+/// Problems that any operation with a body may return.
+const BODY_PROBLEMS: [&str; 6] =
+    ["malformed-json", "invalid-body", "incomplete-body", "body-timeout", "too-large", "unsupported-media-type"];
+
+/// An operation refers to the one before it if they have at least this many parameters in common.
+const SHARED_PARAMETERS_MIN: usize = 4;
 
 /// Tags and headings, in the order of the page.
 const SECTIONS: [(&str, &str); 7] = [
@@ -101,42 +114,64 @@ const SECTIONS: [(&str, &str); 7] = [
 /// A section for each operation and each schema.
 pub(super) fn operations(api: &Value) -> String {
     let common = COMMON_PROBLEMS.map(problem_link).join(", ");
+    let of_bodies = BODY_PROBLEMS.map(problem_link).join(", ");
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
          node. Fields with a `?` are optional. A request body with an unknown field is rejected. See \
          [concepts](../concepts.md) for terms such as cursor and voter, [the protocol](protocol.md) for the events of \
          streams, and [access control](../access.md) for tokens and permissions."
             .to_owned(),
+        "In a path, `{topic}` is a [topic's name](#topicname), `{pattern}` a pattern of such names, and `{user}` the \
+         `sub` of a user's tokens. Each is percent-encoded once."
+            .to_owned(),
         "Requests may carry a `traceparent` header (W3C Trace Context), and each error response (a *problem*) has the \
          id of its trace in `traceId`. See \
          [traces](../monitoring.md#request-tracing-with-opentelemetry)."
             .to_owned(),
-        format!("Any operation may also return {common}."),
+        format!("Any operation may also return {common}. One with a body may also return {of_bodies}."),
     ];
     let mut text = page("The HTTP API", about.map(|paragraph| wrapped(&paragraph, "")).join("\n").trim_end());
     let operations = parse_operations(api);
     for (tag, title) in SECTIONS {
         let _ = write!(text, "\n## {title}\n");
+        let mut previous = None;
         for operation in operations.iter().filter(|operation| operation.spec["tags"][0] == tag) {
-            text += &section(operation);
+            text += &section(operation, previous);
+            previous = Some(operation);
         }
     }
     assert!(operations.iter().all(|operation| SECTIONS.iter().any(|(tag, _)| operation.spec["tags"][0] == *tag)));
     text += "\n## Objects\n";
     for (name, schema) in api["components"]["schemas"].as_object().expect("schemas") {
-        let _ = write!(text, "\n### {name}\n\n{}", wrapped(&describe_schema(schema), ""));
+        let _ = write!(text, "\n### {name}\n");
+        let description = describe_schema(schema);
+        if !description.is_empty() {
+            let _ = write!(text, "\n{}", wrapped(&description, ""));
+        }
         text += &table("member", members(schema));
     }
     text
 }
 
-fn section(operation: &Operation<'_>) -> String {
+fn section(operation: &Operation<'_>, previous: Option<&Operation<'_>>) -> String {
     let Operation { method, path, spec, codes } = operation;
     let mut text = format!("\n### {}\n\n`{method} {path}`\n", operation.summary());
     if let Some(description) = spec["description"].as_str() {
         let _ = write!(text, "\n{}", wrapped(description, ""));
     }
-    let parameters = spec["parameters"].as_array().into_iter().flatten();
+
+    let is_shared =
+        |parameter: &&Value| previous.is_some_and(|previous| previous.parameters().any(|known| known == *parameter));
+    let mut shared: Vec<_> = operation.parameters().filter(is_shared).collect();
+    if let Some(previous) = previous.filter(|_| shared.len() >= SHARED_PARAMETERS_MIN) {
+        let names: Vec<_> = shared.iter().map(|parameter| format!("`{}`", text_of(parameter, "name"))).collect();
+        let line = format!("These parameters work as in {}: {}.", previous.link(), names.join(", "));
+        let _ = write!(text, "\n{}", wrapped(&line, ""));
+    } else {
+        shared.clear();
+    }
+
+    let parameters = operation.parameters().filter(|parameter| !shared.contains(parameter));
     text += &table(
         "parameter",
         parameters.map(|parameter| {
@@ -167,8 +202,9 @@ fn section(operation: &Operation<'_>) -> String {
             text += &wrapped(&line, "  ");
         }
     }
-    let own: Vec<_> =
-        codes.iter().filter(|code| !COMMON_PROBLEMS.contains(code)).map(|code| problem_link(code)).collect();
+    let has_body = spec["requestBody"].is_object();
+    let is_common = |code: &str| COMMON_PROBLEMS.contains(&code) || (has_body && BODY_PROBLEMS.contains(&code));
+    let own: Vec<_> = codes.iter().filter(|code| !is_common(code)).map(|code| problem_link(code)).collect();
     if !own.is_empty() {
         text += &wrapped(&format!("- Problems: {}", own.join(", ")), "  ");
     }

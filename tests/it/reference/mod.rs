@@ -1,6 +1,7 @@
 //! The pages of docs/reference are generated from the code. These tests fail when one is out of date, and `make golden` writes it.
 
 mod api;
+mod help;
 mod markdown;
 mod output;
 
@@ -12,10 +13,10 @@ use repl::testing::EXIT_CODES;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
+use self::help::{OptionGroup, help};
 use self::markdown::{page, wrapped};
 use crate::support::cluster::{Cluster, Subscriber, wait_until};
 use crate::support::golden;
-use crate::support::program::stdout_of;
 use crate::support::repository::read;
 
 #[test]
@@ -63,11 +64,6 @@ fn bounds(setting: &Setting) -> Option<String> {
         (None, Some(max)) => Some(format!("up to {max}")),
         (Some(min), Some(max)) => Some(format!("{min} to {max}")),
     }
-}
-
-/// The output of a command with `--help`.
-fn help(command: &str) -> String {
-    stdout_of(&command.split_whitespace().chain(["--help"]).collect::<Vec<_>>())
 }
 
 #[test]
@@ -161,7 +157,8 @@ async fn the_commands_page_is_up_to_date() {
     ];
     let mut text = page(
         "Commands",
-        "The output of `--help` for each command. The [settings](settings.md) of a node have their own page.",
+        "This page has what `--help` prints for each command, but shows the exit codes and the shared options only once.\n\
+         The [settings](settings.md) of a node have their own page.",
     );
     text += "\n## Exit codes\n\n| code | meaning |\n|---|---|\n";
     for (code, meaning) in EXIT_CODES {
@@ -169,50 +166,24 @@ async fn the_commands_page_is_up_to_date() {
     }
     text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n";
 
-    let remote = option_groups("topic list", &["Server:"]);
-    let local = option_groups("cluster status", &["Data:", "Running:"]);
-    let shared = format!(
-        "\n## Shared options\n\nCommands that connect to a node over HTTP share these options:\n\n```text\n{remote}\n```\n\n\
-         Commands that use a node or its files on this machine share these options:\n\n```text\n{local}\n```\n"
-    );
-    text += &shared;
+    let without_topic_settings = help("topic show");
+    let groups = [
+        OptionGroup::of("Server", "topic list", |name| !["prefix", "output"].contains(&name)),
+        OptionGroup::of("Node", "cluster status", |name| name != "output"),
+        OptionGroup::of("Output", "version", |name| name == "output"),
+        OptionGroup::of("Topic", "topic create", |name| !without_topic_settings.contains(&format!("--{name} "))),
+    ];
+    text += "\n## Shared options\n\n\
+        Commands connect to a *server* over HTTP, or use a *node* or its files on this machine. Each command lists the\n\
+        groups of options that it takes. If it describes one of those options itself, that description applies.\n";
+    text.extend(groups.iter().map(OptionGroup::section));
 
     for command in commands {
-        let help = if command.is_empty() { without_settings(&help(command)) } else { help(command) };
-        let (help, flags) = without_shared_options(&help, &shared);
-        let _ = write!(text, "\n## {}\n\n```text\n{help}\n```\n", format!("repl {command}").trim());
-        if !flags.is_empty() {
-            let _ = writeln!(text, "\n[Shared options](#shared-options): {}.", flags.join(", "));
-        }
+        let own = if command.is_empty() { without_settings(&help(command)) } else { help(command) };
+        text += &help::section(command, &own, &groups);
     }
     text += &output::section().await;
     golden::check_at("docs/reference/commands.md", &text);
-}
-
-/// The paragraphs of a command's help that have one of these headings.
-fn option_groups(command: &str, headings: &[&str]) -> String {
-    let help = help(command);
-    let groups = help.trim_end().split("\n\n").filter(|text| headings.iter().any(|heading| text.starts_with(heading)));
-    groups.collect::<Vec<_>>().join("\n\n")
-}
-
-/// Removes the options that `shared` explains in the same words. Returns the remaining help, and the removed flags.
-fn without_shared_options(help: &str, shared: &str) -> (String, Vec<String>) {
-    const OPTION_START: &str = "\n      --";
-
-    let mut paragraphs = Vec::new();
-    let mut flags = Vec::new();
-    for paragraph in help.trim_end().split("\n\n") {
-        let (removed, kept): (Vec<_>, Vec<_>) =
-            paragraph.split(OPTION_START).partition(|option| shared.contains(&format!("{OPTION_START}{option}\n")));
-        flags.extend(removed.iter().filter_map(|option| option.split(' ').next()).map(|name| format!("`--{name}`")));
-
-        let is_bare_heading = !removed.is_empty() && kept.len() == 1;
-        if !is_bare_heading {
-            paragraphs.push(kept.join(OPTION_START));
-        }
-    }
-    (paragraphs.join("\n\n"), flags)
 }
 
 /// Generated clients validate with these patterns, and Go's regular expressions have neither lookaround nor `\u`.
@@ -228,7 +199,8 @@ fn openapi_regex_patterns_use_no_lookaround_or_unicode_escapes() {
 
 /// The help of a node without its settings, which have a page of their own.
 fn without_settings(help: &str) -> String {
-    let is_settings = |text: &&str| SETTINGS.iter().any(|setting| text.starts_with(&format!("{}:\n", setting.group)));
+    let headings = || SETTINGS.iter().map(|setting| setting.group).chain(["Settings"]);
+    let is_settings = |text: &&str| headings().any(|heading| text.starts_with(&format!("{heading}:\n")));
     help.split("\n\n").filter(|text| !is_settings(text)).collect::<Vec<_>>().join("\n\n")
 }
 
@@ -238,7 +210,7 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     let (client, node) = (&cluster.client, cluster.url(0));
     let openapi = client.get(node, "/openapi.json").await.json();
     let problems = read("docs/reference/problems.md");
-    golden::check_at("docs/reference/problems.md", &api::problems(&openapi, &problems));
+    golden::check_at("docs/reference/problems.md", &api::problems(&problems));
     golden::check_at("docs/reference/http.md", &api::operations(&openapi));
     golden::check_at("docs/reference/openapi.json", &format!("{openapi:#}\n"));
 

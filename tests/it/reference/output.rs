@@ -86,6 +86,8 @@ pub(super) async fn section() -> String {
          Later releases may add fields, but existing fields keep their names and meaning. In the examples, `…`\n\
          stands for any string and `0` for any number, and arrays show only their first item.\n",
     );
+    // Each document, with the commands that print it.
+    let mut documents: Vec<(String, Vec<String>)> = Vec::new();
     for (command, extra, code) in commands {
         let args: Vec<&str> = command.split(' ').chain(extra.iter().copied()).chain(["--output", "json"]).collect();
         let (exit_code, printed) = run(&args).await;
@@ -93,8 +95,15 @@ pub(super) async fn section() -> String {
         if !printed.is_empty() {
             let document: Value = serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{command}: {error}"));
             let document = serde_json::to_string_pretty(&shape(&document)).expect("JSON");
-            let _ = write!(text, "\n`repl {command}`:\n\n```json\n{document}\n```\n");
+            let label = format!("`repl {command}`");
+            match documents.iter_mut().find(|(known, _)| *known == document) {
+                Some((_, labels)) => labels.push(label),
+                None => documents.push((document, vec![label])),
+            }
         }
+    }
+    for (document, labels) in documents {
+        let _ = write!(text, "\n{}:\n\n```json\n{document}\n```\n", labels.join(", "));
     }
     text
 }
