@@ -73,6 +73,17 @@ async fn the_pictures_of_the_pages_are_served() {
     }
 }
 
+/// Alerts, errors, logs, clients and charts of a release outlive it, so their links must keep working.
+#[tokio::test]
+async fn every_link_that_the_last_release_prints_or_ships_leads_to_its_section() {
+    let api = Api::start().await;
+    for link in include_str!("released_links.txt").lines() {
+        let (name, anchor) = link.split_once('#').unwrap_or((link, "main"));
+        let html = page(&api, &format!("/docs/{name}")).await;
+        assert!(html.contains(&format!(" id=\"{anchor}\"")), "{link}");
+    }
+}
+
 #[tokio::test]
 async fn every_error_code_url_redirects_to_its_section_of_the_manual() {
     let api = Api::start().await;
