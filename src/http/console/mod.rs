@@ -11,11 +11,10 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY, VARY,
-    X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderMap, HeaderValue, Uri};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::http::{HeaderValue, Uri};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 
 use self::feed::Sampler;
@@ -54,14 +53,9 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     ]
 }
 
-async fn home(headers: HeaderMap) -> Result<Response, Problem> {
-    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    let response = if accept.contains("text/html") {
-        html_response(HOME.read()?.to_owned(), std::iter::empty())
-    } else {
-        Redirect::to("console").into_response()
-    };
-    Ok(([(VARY, "accept")], response).into_response())
+/// Every client gets the page, since the default health checks of cloud load balancers ask for `/` and need a 200.
+async fn home() -> Result<Response, Problem> {
+    Ok(html_response(HOME.read()?.to_owned(), std::iter::empty()))
 }
 
 async fn history(State(app): State<Arc<App>>, _: Admin) -> Json<History> {

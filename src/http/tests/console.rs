@@ -19,14 +19,13 @@ async fn csp(api: &Api) -> String {
 }
 
 #[tokio::test]
-async fn the_root_serves_html_to_browsers_and_redirects_other_clients() {
+async fn the_root_serves_the_landing_page_to_browsers_and_health_checks() {
     let (api, mut browser) = (Api::start().await, request(Method::GET, "/", ""));
     browser.headers_mut().insert("accept", "text/html,*/*;q=0.8".parse().expect("a value"));
-    let page = api.respond(browser).await;
-    assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
-    let response = api.get_raw("/", None).await;
-    assert_eq!(response.status(), StatusCode::SEE_OTHER);
-    assert_eq!(response.headers().get("location").map(|location| location.as_bytes()), Some(&b"console"[..]));
+    for page in [api.respond(browser).await, api.get_raw("/", None).await] {
+        assert_eq!(page.status(), StatusCode::OK);
+        assert!(page.headers().contains_key("content-security-policy"));
+    }
 }
 
 #[tokio::test]
