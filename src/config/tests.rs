@@ -334,7 +334,11 @@ fn the_advertised_address_replaces_the_bound_one() {
     let advertised = |args: &str, bound| (settings("", args).client_url(bound), settings("", args).peer_address(bound));
     let pair = |client: &str, peer: &str| (client.to_owned(), peer.to_owned());
     assert_eq!(advertised("", bound), pair("http://10.0.0.5:4000", "10.0.0.5:4000"));
-    assert_eq!(advertised("", everywhere), pair("http://[::1]:4000", "[::1]:4000"));
+    assert_eq!(advertised("", everywhere), pair("http://127.0.0.1:4000", "127.0.0.1:4000"));
+    assert_eq!(
+        advertised("--advertise=fd00::7 --advertise-peer=fd00::7", everywhere),
+        pair("http://[fd00::7]:4000", "[fd00::7]:4000")
+    );
     assert_eq!(advertised("--tls-cert=c --tls-key=k", bound), pair("https://10.0.0.5:4000", "10.0.0.5:4000"));
     assert_eq!(advertised("--advertise=a --tls-cert=c --tls-key=k", bound).0, "https://a:4000");
     assert_eq!(

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use rustix::io::Errno;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
 use tracing::info;
 
@@ -68,10 +70,26 @@ fn bind(address: SocketAddr, listener: Listener) -> Result<(TcpListener, SocketA
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
+    let socket = match if address.is_ipv6() { dual_stack_socket() } else { TcpSocket::new_v4() } {
+        // `[::]` means every address of the machine, also if its kernel has no IPv6.
+        Err(error)
+            if address.ip() == Ipv6Addr::UNSPECIFIED && Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) =>
+        {
+            return listen((Ipv4Addr::UNSPECIFIED, address.port()).into());
+        }
+        socket => socket?,
+    };
+
     // With `SO_REUSEADDR`, a restarted node can bind the port while the previous process's connections are still in
     // `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+/// An IPv6 socket that also accepts IPv4, whatever `net.ipv6.bindv6only` says.
+fn dual_stack_socket() -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v6()?;
+    SockRef::from(&socket).set_only_v6(false)?;
+    Ok(socket)
 }

@@ -41,7 +41,9 @@ impl Proxies {
     }
 
     pub(crate) fn remote(&self, address: SocketAddr) -> Remote {
-        let is_exempt = self.trusts(address) || !self.limits_loopback && address.ip().to_canonical().is_loopback();
+        // A listener on `[::]` reports an IPv4 client as `::ffff:192.0.2.7`.
+        let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+        let is_exempt = self.trusts(address) || !self.limits_loopback && address.ip().is_loopback();
         let rate_limit_ip = (!is_exempt).then(|| ClientIp::from(address.ip()));
         Remote { address, rate_limit_ip, is_proxied: self.trusts(address), is_forwarded: false }
     }
@@ -232,7 +234,7 @@ mod tests {
         let with = |own| client("[::ffff:10.0.0.1]:7", &[own, (X_FORWARDED_FOR, b"192.0.2.1")]);
         assert_eq!(with((X_FORWARDED_FOR, b"6.6.6.6")), "192.0.2.1");
         assert_eq!(with(("forwarded", b"for=192.0.2.1")), "192.0.2.1");
-        assert_eq!(with(("forwarded", b"for=6.6.6.6")), "[::ffff:10.0.0.1]:7");
+        assert_eq!(with(("forwarded", b"for=6.6.6.6")), "10.0.0.1:7");
     }
 
     #[test]

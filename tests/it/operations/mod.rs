@@ -5,6 +5,7 @@ mod containers;
 mod deploy;
 mod embedding;
 mod health;
+mod ip_families;
 mod metrics;
 mod rejected_files;
 mod service_manager;
