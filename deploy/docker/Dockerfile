@@ -17,8 +17,8 @@ COPY --from=build /usr/local/bin/repl /usr/local/bin/repl
 COPY LICENSE THIRD-PARTY.txt /usr/share/doc/repl/
 COPY --from=build --chown=65532:65532 --chmod=700 /data /var/lib/repl
 USER 65532:65532
-# It listens on all interfaces, so it requires tokens (REPL_TOKEN_KEY_FILE) or --insecure.
-ENV REPL_DATA_DIR=/var/lib/repl REPL_LISTEN=0.0.0.0:7375 REPL_LOG_FORMAT=json
+# It listens on all interfaces, with IPv4 and IPv6, so it requires tokens (REPL_TOKEN_KEY_FILE) or --insecure.
+ENV REPL_DATA_DIR=/var/lib/repl REPL_LISTEN=[::]:7375 REPL_LOG_FORMAT=json
 VOLUME /var/lib/repl
 EXPOSE 7375 7376
 # Uses the admin socket, which needs no token or certificate. It passes without a majority, so that orchestrators don't restart

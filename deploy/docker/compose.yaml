@@ -32,7 +32,7 @@ x-settings: &settings
   # Docker forwards them from the gateway of its network, so all clients would share the limits of one address.
   REPL_TRUSTED_PROXY: 172.16.0.0/12,192.168.0.0/16
   # Not published: for a Prometheus in the same network, with deploy/prometheus/alerts.yml.
-  REPL_METRICS_LISTEN: 0.0.0.0:7377
+  REPL_METRICS_LISTEN: "[::]:7377"
 
 services:
   node1:

@@ -37,10 +37,12 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+        # On OpenShift, remove these four fields, which it assigns itself.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        seLinuxOptions: {level: "s0:c396,c397,c398"}
       # The sum of preStop, --drain-window-max (25s) and the rest of the shutdown.
       terminationGracePeriodSeconds: 75
       # The voters count too, so that a failed machine takes as few streams with it as possible.
@@ -84,18 +86,18 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: REPL_EPHEMERAL, value: "true"}
             - {name: REPL_JOIN, value: repl-peers}
-            # With IPv6, put $(POD_IP) in brackets.
-            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
-            - {name: REPL_ADVERTISE, value: "http://$(POD_IP):7375"}
+            # The node adds its ports, and the brackets of an IPv6 address.
+            - {name: REPL_ADVERTISE_PEER, value: $(POD_IP)}
+            - {name: REPL_ADVERTISE, value: "$(POD_IP)"}
             - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
             # Every pod can reach it, unless a NetworkPolicy says otherwise.
-            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
+            - {name: REPL_METRICS_LISTEN, value: "[::]:7377"}
             # Keep this at about 40 % of a voter's volume, and check that the messages fit the memory limit: docs/sizing.md.
             - {name: REPL_MAX_TOTAL_BYTES, value: "4GB"}
             - {name: REPL_TOKEN_SECRET_FILE, value: "/etc/repl/token-secret"}
             # Whoever connects from one of these networks can claim any address in X-Forwarded-For, so narrow them to the pods
             # of your ingress. Remove this if clients come through a Service of type LoadBalancer or NodePort.
-            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
+            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"}
           resources:
             limits:
               memory: 4Gi

@@ -18,6 +18,7 @@ metadata:
   name: repl
   labels: {app: repl}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: repl}
   ports:
     - {name: clients, port: 7375, targetPort: clients}
@@ -41,6 +42,7 @@ kind: StatefulSet
 metadata:
   name: repl
   labels: {app: repl}
+  annotations: {chart: repl}
 spec:
   serviceName: repl-peers
   # Change the number of voters here and in REPL_BOOTSTRAP_EXPECT. The next `kubectl apply` would undo a `kubectl scale`.
@@ -60,10 +62,12 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
+        # On OpenShift, remove these four fields, which it assigns itself.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+        seLinuxOptions: {level: "s0:c396,c397,c398"}
       # The sum of preStop, --drain-window-max (25s) and the rest of the shutdown.
       terminationGracePeriodSeconds: 75
       topologySpreadConstraints:
@@ -116,13 +120,13 @@ spec:
             - {name: REPL_ADVERTISE, value: "http://$(POD_NAME).repl-peers.$(POD_NAMESPACE).svc:7375"}
             - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
             # Every pod can reach it, unless a NetworkPolicy says otherwise.
-            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
+            - {name: REPL_METRICS_LISTEN, value: "[::]:7377"}
             # Keep this at about 40 % of a voter's volume, and check that the messages fit the memory limit: docs/sizing.md.
             - {name: REPL_MAX_TOTAL_BYTES, value: "4GB"}
             - {name: REPL_TOKEN_SECRET_FILE, value: "/etc/repl/token-secret"}
             # Whoever connects from one of these networks can claim any address in X-Forwarded-For, so narrow them to the pods
             # of your ingress. Remove this if clients come through a Service of type LoadBalancer or NodePort.
-            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
+            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"}
           # If you set REPL_MAX_CONNECTIONS, set the memory limit to 1 GiB plus 300 KiB for each connection (docs/security.md).
           resources:
             limits:

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata: {name: kube-dns, namespace: kube-system}
 spec:
-  clusterIP: 10.96.0.10
+  clusterIP: DNS_ADDRESS
   sessionAffinity: ClientIP
   selector: {app: dns}
   ports:

@@ -5,12 +5,9 @@ import test from 'node:test'
 import {until} from '../browser/support/until.js'
 import {criticalAlerts, startPrometheus, untilAlert} from './support/alerts.js'
 import {STEPS} from './support/guide.js'
-import {Operator, STEP_TIMEOUT_MS} from './support/operator.js'
+import {Operator, SMALL_REQUESTS, STEP_TIMEOUT_MS} from './support/operator.js'
 import {stepsOf} from './support/steps.js'
 import {Traffic} from './support/traffic.js'
-
-/** With the default requests, the pods of all tests would not fit a machine with two cores. */
-const SMALL_REQUESTS = '{requests: {cpu: 10m, memory: 64Mi}}'
 
 const INGRESS = '127.0.0.1:8443'
 
@@ -91,8 +88,7 @@ test('an installation of the chart keeps every message through all procedures of
       ephemeral: {enabled: true, resources: ${SMALL_REQUESTS}}, backup: {enabled: true}, networkPolicy: {enabled: true}}`
     const before = await operator.volumes()
     await traffic.during(t, async () => {
-      await operator.run(`echo '${values}' | helm install staging deploy/helm/repl --values -
-        kubectl rollout status statefulset staging
+      await operator.run(`echo '${values}' | helm install staging deploy/helm/repl --values - --wait --wait-for-jobs
         kubectl rollout status deployment staging-ephemeral`)
       assert.deepEqual((await operator.nodes('staging-0')).map(({role}) => role), ['leader', 'learner'])
       await operator.untilVoters(3)

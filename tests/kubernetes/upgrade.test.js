@@ -1,16 +1,12 @@
 // An installation of the last release's manifest with five voters, upgraded and run without Helm by the commands of docs/kubernetes.md.
 import assert from 'node:assert/strict'
-import {readFileSync} from 'node:fs'
-import {join} from 'node:path'
 import test from 'node:test'
 
 import {until} from '../browser/support/until.js'
 import {STEPS} from './support/guide.js'
-import {Operator, ROOT} from './support/operator.js'
+import {Operator, ROOT, VERSION} from './support/operator.js'
 import {stepsOf} from './support/steps.js'
 import {Traffic} from './support/traffic.js'
-
-const {version: VERSION} = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
 
 /** With the default requests, the pods of all tests would not fit a machine with two cores. */
 const SHRINK_REQUESTS = `sed -i 's/cpu: 250m/cpu: 10m/; s/memory: 512Mi/memory: 64Mi/' repl.yaml`

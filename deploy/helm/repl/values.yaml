@@ -1,4 +1,9 @@
-# docs/kubernetes.md has the procedures.
+# docs/kubernetes.md has the procedures. Leave out a section that you don't change: an empty one deletes its defaults.
+
+# The name of the Service and the StatefulSet, the label `app`, and the beginning of all other names. Never change it, since the
+# volumes are found by it. It may be a template, such as "{{ .Release.Name }}-repl".
+# Default: the release's name. As a dependency of another chart, it is required.
+name: ""
 
 image:
   # Without a registry in the name, Kubernetes looks for the image on Docker Hub.
@@ -9,7 +14,7 @@ image:
   pullSecrets: []
 
 # An existing Secret with the keys `cluster-secret` and `token-secret`. Each of its keys is a file in /etc/repl.
-# Default: the release's name.
+# Default: `name`.
 existingSecret: ""
 
 # 1, 3 or 5. Remove voters from the cluster before you lower it. 0 pauses the voters, and keeps their data.
@@ -36,12 +41,14 @@ scheduling:
   priorityClassName: ""
 
 # The nodes' settings, with the names and values of a settings file (docs/reference/settings.md). `null` removes one.
+# Put text in quotes if YAML would read it as a number or a boolean, such as "20270105" or "no". The chart refuses it otherwise.
+# Only in `advertise` does Kubernetes expand variables: $(POD_NAME) and $(POD_NAMESPACE) for voters, $(POD_IP) for ephemeral nodes.
 settings:
   token-secret-file: /etc/repl/token-secret
   # Browsers come through an ingress, which names them in X-Forwarded-For. These are all private networks, and whoever
   # connects from one can claim any address, so narrow them to the ingress's pods. Remove this setting if clients come
-  # through a Service of type LoadBalancer or NodePort.
-  trusted-proxy: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16]
+  # through a Service of type LoadBalancer or NodePort. Add the ingress's network if it is public, as with IPv6 on EKS.
+  trusted-proxy: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, "fc00::/7"]
   # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory limit (docs/sizing.md).
   max-total-bytes: 4GB
 
@@ -67,12 +74,18 @@ backup:
     size: 20Gi
     className: ""
 
+service:
+  # On GKE, an Ingress adds `cloud.google.com/neg` and `cloud.google.com/backend-config`, unless they are set here.
+  # A BackendConfig of your own needs a long `timeoutSec`, or streams end after 30 s.
+  annotations: {}
+
 ingress:
   enabled: false
   host: ""
   className: ""
   # The Secret with the certificate for the host. Default: no TLS.
   tlsSecret: ""
+  # The chart adds `alb.ingress.kubernetes.io/target-type: ip`, unless it is set here.
   annotations: {}
 
 # Only this release's pods may then reach the peer port.

@@ -190,7 +190,7 @@ async fn the_one_node_compose_file_lets_a_backend_publish_and_a_browser_subscrib
 
     // As in the image, the node listens on all interfaces. On loopback, it would reject the backend's `Host`.
     let mut cluster = Cluster::without_nodes(&[]);
-    cluster.prepare(&["--listen", "0.0.0.0:0", "--advertise", "127.0.0.1"]);
+    cluster.prepare(&["--listen", "[::]:0", "--advertise", "127.0.0.1"]);
     for (name, value) in &variables {
         cluster.nodes[0].set_variable(name, value);
     }
@@ -256,7 +256,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
         named,
         BTreeMap::from([("clients", ports()[0].into()), ("peers", ports()[1].into()), ("metrics", 7377)])
     );
-    assert_eq!(variables(own("repl-0"))["REPL_METRICS_LISTEN"], "0.0.0.0:7377");
+    assert_eq!(variables(own("repl-0"))["REPL_METRICS_LISTEN"], "[::]:7377");
     let services = kind("Service");
     for service in &services {
         assert_eq!(&service["spec"]["selector"], labels);
@@ -341,7 +341,7 @@ fn ephemeral_pods_match_the_voter_pods_but_keep_no_data() {
 
     let [of_voter, own] = [voter, pod].map(|pod| {
         let given = list(pod, "/containers/0/env").iter().filter(|variable| variable.get("value").is_some());
-        let value = |variable: &Value| text(variable, "/value").replace("$(POD_IP)", "10.0.0.7");
+        let value = |variable: &Value| text(variable, "/value").replace("$(POD_IP)", "fd00::7");
         variables(given.map(|variable| (text(variable, "/name").to_owned(), value(variable))))
     });
     check(&own);

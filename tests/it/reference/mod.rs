@@ -52,8 +52,16 @@ fn the_settings_page_is_up_to_date() {
 
 #[test]
 fn the_helm_charts_list_of_settings_is_up_to_date() {
-    let names: Vec<String> = SETTINGS.iter().map(Setting::name).collect();
-    golden::check_at("deploy/helm/repl/settings.txt", &(names.join("\n") + "\n"));
+    let mut text = String::new();
+    for setting in SETTINGS {
+        let _ = match setting.kind {
+            Kind::One(value) => writeln!(text, "{}: {value}", setting.name()),
+            Kind::Many(value) => writeln!(text, "{}: {value}...", setting.name()),
+            Kind::Switch => writeln!(text, "{}: SWITCH", setting.name()),
+            other => panic!("an unknown kind: {other:?}"),
+        };
+    }
+    golden::check_at("deploy/helm/repl/settings.txt", &text);
 }
 
 /// The range of a setting, if it has one.

@@ -1,6 +1,7 @@
 // A person with a terminal and a namespace of their own. This works only in tests/kubernetes/sandbox.
 import assert from 'node:assert/strict'
-import {copyFileSync, mkdtempSync, symlinkSync} from 'node:fs'
+import {copyFileSync, mkdtempSync, readFileSync, symlinkSync} from 'node:fs'
+import {isIPv6} from 'node:net'
 import {join} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
@@ -12,8 +13,13 @@ assert.ok(KUBERNETES_SANDBOX, 'these tests use kubectl, so they run only in the 
 
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url))
 
+export const {version: VERSION} = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+
 /** The longest time for one step, such as a rollout of five pods. Only a failure takes that long. */
 export const STEP_TIMEOUT_MS = 900_000
+
+/** With the default requests, the pods of all tests would not fit a machine with two cores. */
+export const SMALL_REQUESTS = '{requests: {cpu: 10m, memory: 64Mi}}'
 
 export class Operator {
   #terminals = []
@@ -67,7 +73,8 @@ export class Operator {
   }
 
   async serviceUrl(name = 'repl') {
-    return `http://${(await this.get(`service ${name}`)).spec.clusterIP}:7375`
+    const {clusterIP} = (await this.get(`service ${name}`)).spec
+    return `http://${isIPv6(clusterIP) ? `[${clusterIP}]` : clusterIP}:7375`
   }
 
   /** The cluster as this pod's node sees it, with the pod of each node. */

@@ -1,6 +1,3 @@
-{{- /* The value of the label `app`, quoted if YAML would not read it as a string. */}}
-{{- define "repl.app" }}{{ toYaml .Release.Name }}{{ end }}
-
 {{- define "repl.image" }}{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | toYaml }}{{ end }}
 
 {{- define "repl.scheme" }}{{ get (.Values.settings | default dict) "tls-cert" | empty | ternary "http" "https" }}{{ end }}
@@ -14,10 +11,14 @@ enableServiceLinks: false
 automountServiceAccountToken: false
 securityContext:
   runAsNonRoot: true
+  seccompProfile: {type: RuntimeDefault}
+  {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+  # On OpenShift, remove these four fields, which it assigns itself.
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
-  seccompProfile: {type: RuntimeDefault}
+  seLinuxOptions: {level: {{ include "repl.seLinuxLevel" . | quote }}}
+  {{- end }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -27,6 +28,15 @@ imagePullSecrets:
 {{- with .Values.scheduling.tolerations }}
 tolerations: {{ toJson . }}
 {{- end }}
+{{- end }}
+
+{{- /*
+Under SELinux, as in EKS Auto Mode, a backup's pod can share a voter's volume only if both have the same level.
+Each installation gets its own, with three of the 1,024 categories. The levels that a container runtime assigns have two.
+*/}}
+{{- define "repl.seLinuxLevel" }}
+  {{- $first := mod (printf "%s/%s" .Release.Namespace (include "repl.name" .) | adler32sum) 1022 }}
+  {{- printf "s0:c%d,c%d,c%d" $first (add $first 1) (add $first 2) }}
 {{- end }}
 
 {{- define "repl.containerSecurity" -}}
@@ -39,9 +49,9 @@ securityContext:
 {{- /* The fields that the pods of voters and of ephemeral nodes share. */}}
 {{- define "repl.nodePod" -}}
 {{ include "repl.pod" . }}
-{{- $drainWindow := get (.Values.settings | default dict) "drain-window-max" | default "25s" | toString | replace " " "" }}
-# The sum of preStop, --drain-window-max ({{ $drainWindow }}) and the rest of the shutdown.
-terminationGracePeriodSeconds: {{ mustToDate "2006 MST" "1970 UTC" | mustDateModify $drainWindow | unixEpoch | add 50 }}
+{{- $drainSeconds := max (include "repl.seconds" (list . "drain-window" "10s")) (include "repl.seconds" (list . "drain-window-max" "25s")) }}
+# The sum of preStop, --drain-window-max ({{ $drainSeconds }}s) and the rest of the shutdown.
+terminationGracePeriodSeconds: {{ add $drainSeconds 50 }}
 {{- range $field := list "nodeSelector" "affinity" "priorityClassName" }}
 {{- with get $.Values.scheduling $field }}
 {{ $field }}: {{ toJson . }}
@@ -79,7 +89,7 @@ volumeMounts:
 
 {{- define "repl.secretVolume" -}}
 - name: secrets
-  secret: {secretName: {{ .Values.existingSecret | default .Release.Name | toYaml }}, defaultMode: 0440}
+  secret: {secretName: {{ .Values.existingSecret | default (include "repl.name" .) | toYaml }}, defaultMode: 0440}
 {{- end }}
 
 {{- /* The spec of a claim, from a value with `size` and `className`. */}}

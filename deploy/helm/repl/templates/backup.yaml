@@ -1,14 +1,64 @@
+{{- define "repl.backupPod" -}}
+{{ include "repl.pod" . }}
+restartPolicy: Never
+affinity:
+  podAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      - topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels: {statefulset.kubernetes.io/pod-name: {{ include "repl.name" . }}-0}
+{{- end }}
+
+{{- define "repl.backupContainer" -}}
+image: {{ include "repl.image" . }}
+{{ include "repl.containerSecurity" . }}
+resources:
+  requests: {cpu: 100m, memory: 128Mi}
+  limits: {memory: 1Gi}
+{{- end }}
+
+{{- /* A pod that only mounts the claim, beside the first voter. */}}
+{{- define "repl.bindingPod" -}}
+{{ include "repl.backupPod" . }}
+containers:
+  - name: bind
+    args: [--version]
+    {{- include "repl.backupContainer" . | nindent 4 }}
+    volumeMounts:
+      - {name: backups, mountPath: /backups}
+volumes:
+  - name: backups
+    persistentVolumeClaim: {claimName: {{ include "repl.name" . }}-backups}
+{{- end }}
+
 {{- if .Values.backup.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "repl.name" . }}
 {{- $app := include "repl.app" . -}}
 # It has no label `app`, so that deleting the voters' claims by that label spares it.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}-backups
-  annotations: {helm.sh/resource-policy: keep}
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   {{- include "repl.claim" .Values.backup.storage | nindent 2 }}
+{{- if .Values.voters }}
+{{- $pod := include "repl.bindingPod" . }}
+---
+# Most storage classes bind a claim only when a pod uses it, and `--wait`, Flux and Argo CD wait for that.
+# A Job can't be changed, so its name changes with its pod.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-bind-{{ sha256sum $pod | trunc 8 }}
+  labels: {app: {{ $app }}}
+spec:
+  template:
+    spec:
+      {{- $pod | nindent 6 }}
+{{- end }}
 {{- range $file, $schedule := .Values.backup.schedules }}
 {{- if $schedule }}
 ---
@@ -27,23 +77,12 @@ spec:
       # The pod has no label `app`, so that the Services don't select it.
       template:
         spec:
-          {{- include "repl.pod" $ | nindent 10 }}
-          restartPolicy: Never
           # Only a node's admin socket offers backups. It is a file on the node's volume, which pods on the same machine can share.
-          affinity:
-            podAffinity:
-              requiredDuringSchedulingIgnoredDuringExecution:
-                - topologyKey: kubernetes.io/hostname
-                  labelSelector:
-                    matchLabels: {statefulset.kubernetes.io/pod-name: {{ $name }}-0}
+          {{- include "repl.backupPod" $ | nindent 10 }}
           containers:
             - name: backup
-              image: {{ include "repl.image" $ }}
               args: [backup, save, --force, /backups/{{ $file }}.backup]
-              {{- include "repl.containerSecurity" $ | nindent 14 }}
-              resources:
-                requests: {cpu: 100m, memory: 128Mi}
-                limits: {memory: 1Gi}
+              {{- include "repl.backupContainer" $ | nindent 14 }}
               volumeMounts:
                 - {name: data, mountPath: /var/lib/repl, readOnly: true}
                 - {name: backups, mountPath: /backups}

@@ -1,5 +1,5 @@
 {{- if .Values.ephemeral.enabled }}
-{{- $name := .Release.Name }}
+{{- $name := include "repl.name" . }}
 {{- $app := include "repl.app" . -}}
 # Give these pods the image and the settings of the voters. They store all messages too, but keep nothing when they go.
 apiVersion: apps/v1
@@ -24,7 +24,7 @@ spec:
       topologySpreadConstraints:
         {{- range .Values.scheduling.spreadOver }}
         - maxSkew: 1
-          topologyKey: {{ . }}
+          topologyKey: {{ toYaml . }}
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: {{ $app }}}
@@ -37,9 +37,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: REPL_EPHEMERAL, value: "true"}
             - {name: REPL_JOIN, value: {{ $name }}-peers}
-            # With IPv6, put $(POD_IP) in brackets.
-            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
-            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default (printf "%s://$(POD_IP):7375" (include "repl.scheme" .)) | quote }}}
+            # The node adds its ports, and the brackets of an IPv6 address.
+            - {name: REPL_ADVERTISE_PEER, value: $(POD_IP)}
+            - {name: REPL_ADVERTISE, value: {{ (.Values.settings).advertise | default "$(POD_IP)" | quote }}}
             {{- include "repl.settings" . | nindent 12 }}
           resources: {{- toYaml .Values.ephemeral.resources | nindent 12 }}
       volumes:
@@ -63,7 +63,7 @@ spec:
     - type: Pods
       pods:
         metric: {name: repl_http_streams}
-        target: {type: AverageValue, averageValue: {{ .Values.ephemeral.streamsPerPod }}}
+        target: {type: AverageValue, averageValue: {{ toYaml .Values.ephemeral.streamsPerPod }}}
     - type: Resource
       resource:
         name: cpu

@@ -6,9 +6,8 @@ kind: Ingress
 metadata:
   name: {{ $app }}
   labels: {app: {{ $app }}}
-  {{- with .annotations }}
-  annotations: {{ toJson . }}
-  {{- end }}
+  {{- /* By default, AWS's load balancer needs a NodePort. Other controllers ignore this annotation. */}}
+  annotations: {{ merge dict (.annotations | default dict) (dict "alb.ingress.kubernetes.io/target-type" "ip") | toJson }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}

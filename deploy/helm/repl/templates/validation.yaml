@@ -1,18 +1,28 @@
 {{- /* Rejects the values that can't work, beyond what values.schema.json can express. It renders nothing. */ -}}
-{{- $name := .Release.Name }}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
-  {{- fail "the release's name is also that of a Service and a StatefulSet: begin it with a letter, and use at most 52 letters, digits and hyphens" }}
+{{- $name := include "repl.name" . }}
+
+{{- /* Another name would abandon the volumes. `chart` tells several dependencies apart, and 0.9.0 lacks it. */}}
+{{- $chart := dir .Template.BasePath }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+  {{- $isOfRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name }}
+  {{- $isOfChart := eq (dig "metadata" "annotations" "chart" $chart .) $chart }}
+  {{- $isBroker := eq (first .spec.template.spec.containers).name "repl" }}
+  {{- if and $isOfRelease $isOfChart $isBroker (ne .metadata.name $name) }}
+    {{- fail (printf "name: the broker of this release is named %s, and would get empty volumes as %s" .metadata.name $name) }}
+  {{- end }}
 {{- end }}
 
-{{- $known := .Files.Lines "settings.txt" }}
+{{- $types := .Files.Get "settings.txt" | fromYaml }}
 {{- $reserved := list "listen" "peer-listen" "metrics-listen" "advertise-peer" "data-dir" "admin-socket" "cluster-secret-file" "bootstrap" "bootstrap-expect" "join" "learner" "ephemeral" }}
-{{- range $setting, $_ := .Values.settings }}
+{{- range $setting, $value := .Values.settings }}
   {{- if has $setting $reserved }}
     {{- fail (printf "settings.%s: the chart's ports, volumes and cluster depend on this setting, so it can't be changed" $setting) }}
-  {{- else if has (printf "%s-file" $setting) $known }}
+  {{- else if hasKey $types (printf "%s-file" $setting) }}
     {{- fail (printf "settings.%s: put the value into the Secret, and set %s-file to /etc/repl/KEY" $setting $setting) }}
-  {{- else if not (has $setting $known) }}
+  {{- else if not (hasKey $types $setting) }}
     {{- fail (printf "settings.%s: a node has no such setting; use the name of a flag without its dashes, such as max-total-bytes" $setting) }}
+  {{- else if not (kindIs "invalid" $value) }}
+    {{- include "repl.checkSetting" (list $setting (get $types $setting) $value) }}
   {{- end }}
 {{- end }}
 

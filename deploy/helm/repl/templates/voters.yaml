@@ -1,11 +1,15 @@
-{{- $name := .Release.Name }}
+{{- $name := include "repl.name" . }}
 {{- $app := include "repl.app" . -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $app }}
   labels: {app: {{ $app }}}
+  {{- with merge dict ((.Values.service).annotations | default dict) (include "repl.gkeAnnotations" . | fromYaml) }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: {{ $app }}}
   ports:
     - {name: clients, port: 7375, targetPort: clients}
@@ -40,6 +44,7 @@ kind: StatefulSet
 metadata:
   name: {{ $app }}
   labels: {app: {{ $app }}}
+  annotations: {chart: {{ dir .Template.BasePath | toYaml }}}
 spec:
   serviceName: {{ $name }}-peers
   # Change the number of voters here and in REPL_BOOTSTRAP_EXPECT. The next `kubectl apply` would undo a `kubectl scale`.
@@ -58,7 +63,7 @@ spec:
       topologySpreadConstraints:
         {{- range .Values.scheduling.spreadOver }}
         - maxSkew: 1
-          topologyKey: {{ . }}
+          topologyKey: {{ toYaml . }}
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: {{ $app }}}
