@@ -1,8 +1,7 @@
-//! Hands the result of a session check over from a poll that sets cookies to the next poll.
+//! Hands the result of a session check over from a poll or stream that sets cookies to the client's next request.
 //!
-//! A proxy may hold a response back until it is complete, and a cookie that arrives late could undo a sign-out. So a
-//! poll that sets cookies ends at once, and the next one waits in its place. That one has the new cookies, and may
-//! reach another node. It must not cause another call, which would set cookies again.
+//! That request has the new cookies, and may reach another node. It must not cause another call, which would set cookies
+//! again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +14,21 @@ use super::{Session, X_FORWARDED_FOR};
 use crate::auth::{Credential, Fingerprint};
 use crate::domain::Timestamp;
 
-/// How long the next poll may take to arrive.
+/// How long the next request may take to arrive.
 const LIFETIME: Duration = Duration::from_secs(10);
 
-/// The request of a poll that continues an earlier one.
-#[derive(Clone, Debug)]
-pub(crate) struct ContinuedPoll {
-    /// The id that a client's consecutive polls share, and the parameters that select topics and users.
+/// The requests between which a handover is valid.
+#[derive(Debug)]
+pub(crate) struct HandoverScope {
+    /// The id that a client's consecutive requests share, and the parameters that select topics and users.
     pub(crate) series: String,
+    /// The query of this request.
     pub(crate) query: String,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Handover<User> {
-    /// The sessions with which the next poll may arrive.
+    /// The sessions with which the next request may arrive.
     keys: Vec<Fingerprint>,
     until: Timestamp,
     /// `None` if nobody is signed in.
@@ -39,8 +39,13 @@ struct Handover<User> {
 type Cookies<'a> = BTreeMap<&'a [u8], Vec<&'a [u8]>>;
 
 impl Session {
-    /// Encodes the `user` for the poll that follows this one, whose response has these `Set-Cookie` values.
-    pub(crate) fn hand_over(&self, user: Option<&Credential>, set_cookies: &[HeaderValue]) -> Option<String> {
+    /// Encodes the `user` for the request that follows this one, whose response has these `Set-Cookie` values.
+    pub(crate) fn hand_over(
+        &self,
+        scope: &HandoverScope,
+        user: Option<&Credential>,
+        set_cookies: &[HeaderValue],
+    ) -> Option<String> {
         let pairs = set_cookies.iter().filter_map(|line| pair(line.as_bytes().split(|byte| *byte == b';').next()?));
         let updates: BTreeMap<_, _> = pairs.collect();
         let key_after = |is_applied: &dyn Fn(&[u8]) -> bool| {
@@ -48,22 +53,21 @@ impl Session {
             for (name, value) in updates.iter().filter(|(name, _)| is_applied(name)) {
                 cookies.insert(name, vec![value]);
             }
-            self.handover_key(&cookies)
+            self.handover_key(scope, &cookies)
         };
 
         // A browser doesn't send a cookie back that is for another path or domain, or has expired.
         let all_but_one = updates.keys().map(|ignored| key_after(&|name| name != *ignored));
-        let keys =
-            [key_after(&|_| true), key_after(&|_| false)].into_iter().chain(all_but_one).collect::<Option<_>>()?;
+        let keys = [key_after(&|_| true), key_after(&|_| false)].into_iter().chain(all_but_one).collect();
 
         let expires_at = user.and_then(|user| user.expires_at).unwrap_or(Timestamp::MAX);
         serde_json::to_string(&Handover { keys, until: expires_at.min(Timestamp::now().plus(LIFETIME)), user }).ok()
     }
 
-    /// Decodes the user that the previous poll has handed over. Returns `None` unless this poll has the same session.
-    pub(crate) fn take_over(&self, handover: &str) -> Option<Option<Arc<Credential>>> {
+    /// Decodes the user that the previous request has handed over. Returns `None` unless this one has the same session.
+    pub(crate) fn take_over(&self, scope: &HandoverScope, handover: &str) -> Option<Option<Arc<Credential>>> {
         let Handover::<Credential> { keys, until, user } = serde_json::from_str(handover).ok()?;
-        let is_valid = Timestamp::now() < until && keys.contains(&self.handover_key(&self.cookies())?);
+        let is_valid = Timestamp::now() < until && keys.contains(&self.handover_key(scope, &self.cookies()));
         is_valid.then(|| user.map(Arc::new))
     }
 
@@ -76,20 +80,22 @@ impl Session {
         cookies
     }
 
-    /// A hash of this poll's series and credentials, if it had these cookies.
-    fn handover_key(&self, cookies: &Cookies<'_>) -> Option<Fingerprint> {
-        let ContinuedPoll { series, query } = self.poll.as_ref()?;
+    /// A hash of this request's series and credentials, if it had these cookies.
+    fn handover_key(&self, HandoverScope { series, query }: &HandoverScope, cookies: &Cookies<'_>) -> Fingerprint {
         // An empty value deletes a cookie.
         let cookies: Vec<_> =
             cookies.iter().filter(|(_, values)| values.iter().any(|value| !value.is_empty())).collect();
 
-        // A header such as `X-Original-URI` differs for each poll, but the series has the topics in it.
+        // A header such as `X-Original-URI` differs for each request, but the series has the topics in it.
         let others = self.headers.iter().filter(|(name, _)| *name != COOKIE && *name != X_FORWARDED_FOR);
-        let others: Vec<_> = others
-            .map(|(name, value)| (name, value.as_bytes().strip_suffix(query.as_bytes()).unwrap_or(value.as_bytes())))
-            .collect();
-        Some(Fingerprint::of(&format!("{series} {cookies:?} {others:?}")))
+        let others: Vec<_> = others.map(|(name, value)| (name, without_query(value, query))).collect();
+        Fingerprint::of(&format!("{series} {cookies:?} {others:?}"))
     }
+}
+
+fn without_query<'a>(header: &'a HeaderValue, query: &str) -> &'a [u8] {
+    let rest = header.as_bytes().strip_suffix(query.as_bytes()).unwrap_or(header.as_bytes());
+    rest.strip_suffix(b"?").unwrap_or(rest)
 }
 
 fn pair(cookie: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -104,18 +110,21 @@ mod tests {
 
     use super::*;
 
-    fn session(series: &str, cookie: &'static str) -> Session {
-        let poll = Some(ContinuedPoll { series: series.to_owned(), query: "poll=1".to_owned() });
+    fn scope(series: &str) -> HandoverScope {
+        HandoverScope { series: series.to_owned(), query: "poll=1".to_owned() }
+    }
+
+    fn session(cookie: &'static str) -> Session {
         let headers = HeaderMap::from_iter([(COOKIE, HeaderValue::from_static(cookie))]);
-        Session { key: Fingerprint::of(cookie), poll_key: None, poll, headers, arrived: Instant::now() }
+        Session { key: Fingerprint::of(cookie), poll_key: None, headers, arrived: Instant::now() }
     }
 
     #[test]
-    fn only_the_next_poll_of_the_same_session_takes_a_user_over() {
+    fn only_the_next_request_of_the_same_session_takes_a_user_over() {
         let set =
             ["id=ada2; Path=/; HttpOnly", "flash=; Max-Age=0", "refresh=r; Path=/auth"].map(HeaderValue::from_static);
         let handover =
-            session("7", "id=ada1; flash=hi; lang=en").hand_over(Some(&Credential::default()), &set).unwrap();
+            session("id=ada1; flash=hi; lang=en").hand_over(&scope("7"), Some(&Credential::default()), &set).unwrap();
 
         for (series, cookie, expected) in [
             ("7", "id=ada2; lang=en; refresh=r", true),
@@ -126,7 +135,7 @@ mod tests {
             ("7", "id=ada2; id=bob1; lang=en", false),
             ("7", "lang=en; refresh=r", false),
         ] {
-            assert_eq!(session(series, cookie).take_over(&handover).is_some(), expected, "{series}: {cookie}");
+            assert_eq!(session(cookie).take_over(&scope(series), &handover).is_some(), expected, "{series}: {cookie}");
         }
     }
 }

@@ -9,7 +9,7 @@
 //!   different visitors may send identical cookies.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
 //! - A response that isn't cached serves no later request, except for the next [polls] of the same series.
-//! - A poll that sets cookies [hands its result over](handover) to the next one.
+//! - A poll or stream that sets cookies [hands its result over](handover) to the client's next request.
 //! - Before a request is rejected because of a cached or shared response, that response is [refreshed](refresh).
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 //! - A stream whose session check got no answer reconnects for another only when a call is spare (`deferred`).
@@ -42,7 +42,7 @@ use self::call_thread::CallThread;
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
 pub(crate) use self::deferred::FAILURE_TTL;
-pub(crate) use self::handover::ContinuedPoll;
+pub(crate) use self::handover::HandoverScope;
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;
@@ -135,7 +135,6 @@ pub(crate) struct Session {
     /// The key under which one client's consecutive polls share a result: a hash of the session, the id of the series
     /// of polls, and the topics. `None` unless the request continues such a series.
     poll_key: Option<Fingerprint>,
-    poll: Option<ContinuedPoll>,
     headers: HeaderMap,
     /// When the request arrived.
     arrived: Instant,
@@ -231,7 +230,7 @@ impl ForwardAuth {
     }
 
     /// The session of a request with these [credentials](Self::credentials).
-    pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>, poll: Option<ContinuedPoll>) -> Session {
+    pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>, poll_series: Option<&str>) -> Session {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = if site.is_empty() { None } else { arrival.client.and_then(|ip| ip.to_string().parse().ok()) };
         headers.extend(site);
@@ -239,11 +238,11 @@ impl ForwardAuth {
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let text: String = lines.collect();
         let key = Fingerprint::of(&text);
-        let poll_key = poll.as_ref().map(|poll| Fingerprint::of(&format!("{text}\n{}", poll.series)));
+        let poll_key = poll_series.map(|series| Fingerprint::of(&format!("{text}\n{series}")));
 
         // The client's address is added last, so that it isn't part of the cache keys.
         headers.extend(client.map(|client: HeaderValue| (X_FORWARDED_FOR, client)));
-        Session { key, poll_key, poll, headers, arrived: Instant::now() }
+        Session { key, poll_key, headers, arrived: Instant::now() }
     }
 
     /// Identifies a session, if possible from a cached response that wasn't revoked. `will_retry` says whether the

@@ -74,8 +74,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_poll_result_is_reused_for_at_most_ten_seconds_and_not_after_it_expires() {
         let key = Fingerprint::of("a series");
-        let session =
-            Session { key, poll_key: Some(key), poll: None, headers: HeaderMap::new(), arrived: Instant::now() };
+        let session = Session { key, poll_key: Some(key), headers: HeaderMap::new(), arrived: Instant::now() };
         let is_reused = |expires_at: Timestamp| {
             let user = Credential::new(TokenIdentity::default(), expires_at, Rights::default(), None);
             let results = PollResults::default();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use axum::response::Redirect;
 
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey, Remote};
@@ -30,6 +31,8 @@ pub(super) struct Requester {
     pub(super) connection: Option<ConnectionAdmission>,
     /// Whether the response passes on cookies from the application's session check.
     pub(super) sets_cookies: bool,
+    /// The response that sets those cookies in place of a stream.
+    pub(super) cookie_redirect: Option<Redirect>,
     deferred_session_check: Option<DeferredSessionCheck>,
     needs_early_heartbeats: bool,
 }
@@ -61,6 +64,7 @@ impl Requester {
             remote,
             connection: parts.extensions.get().cloned(),
             sets_cookies: session::sets_cookies(parts),
+            cookie_redirect: session::cookie_redirect(parts),
             deferred_session_check,
             needs_early_heartbeats: kind.is_stream() && webkit::may_be_webkit_fetch(&parts.headers),
         }

@@ -36,6 +36,7 @@ mod consistent_reads;
 mod creation_locks;
 mod declared;
 mod growth;
+mod handovers;
 mod history;
 mod housekeeping;
 mod hub;
@@ -45,7 +46,6 @@ mod overload;
 mod pacing;
 mod policies;
 mod policy_drift;
-mod poll_handovers;
 mod presence;
 mod protection;
 mod read_ahead;
@@ -165,7 +165,7 @@ struct Inner {
     client_cpu_budgets: TokenBuckets<u64>,
     overload: Arc<Overload>,
     read_index_requests: consistent_reads::ReadIndexRequests,
-    poll_handovers: poll_handovers::PollHandovers,
+    handovers: handovers::Handovers,
     presence: LocalPresence,
     presence_expiry: Arc<PresenceExpiry>,
     /// Notified whenever this node has replicated presence changes.

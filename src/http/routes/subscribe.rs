@@ -243,6 +243,10 @@ pub(crate) async fn stream_one_topic(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
 
+    if let Some(redirect) = requester.cookie_redirect {
+        return Ok(redirect.into_response());
+    }
+
     let is_resumed = matches!(request.start, Start::Cursor(_));
     let mut opened = app.admit_and_open_stream(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
@@ -326,6 +330,10 @@ pub(crate) async fn stream_many_topics(
     }
 
     let request = query.into_stream_request(selection, presence_targets, &resume, caller, &app)?;
+    if let Some(redirect) = requester.cookie_redirect {
+        return Ok(redirect.into_response());
+    }
+
     let request = if wants_detailed_gaps { request.with_detailed_gaps() } else { request };
     let poll = poll.to_poll_request(&requester);
     let opened = app

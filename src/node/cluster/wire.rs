@@ -14,7 +14,7 @@ use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress,
 use crate::control::report::{Asker, Readings, Status};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
 use crate::node::WebhookStatus;
-use crate::node::poll_handovers::TakeHandover;
+use crate::node::handovers::TakeHandover;
 use crate::node::presence::profile::{AskProfiles, Profile};
 use crate::node::stream::{ListStreams, StreamSummary};
 use crate::node::users::{AskUser, UserReply};

@@ -35,7 +35,7 @@ pub(crate) struct PollRequest {
     pub(crate) wait: Duration,
     /// The token with which the previous poll ended.
     pub(crate) token: Option<PollToken>,
-    /// Whether this node keeps a [handover](crate::node::poll_handovers) for the next poll.
+    /// Whether this node keeps a [handover](crate::node::handovers) for the next poll.
     pub(crate) hands_over: bool,
 }
 

@@ -1,5 +1,6 @@
 //! `--auth-url`: signing in with the session of an application.
 
+mod browser_streams;
 mod guests;
 mod polls;
 mod refresh;

@@ -1,4 +1,5 @@
-//! Keeps what a poll hands over to its client's next poll, which may reach another node. The contents are opaque here.
+//! Keeps what a poll or stream hands over to its client's next request, which may reach another node. The contents are
+//! opaque here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const HANDOVERS_MAX: usize = 4_096;
 
 const TAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks a node for the handover of a series of polls, which it then forgets.
+/// Asks a node for the handover of a series of requests, which it then forgets.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TakeHandover {
     series: u64,
@@ -23,29 +24,31 @@ pub(crate) struct TakeHandover {
 
 /// Two generations of handovers by series. The older one is dropped when the newer one is full.
 #[derive(Debug, Default)]
-pub(super) struct PollHandovers(Mutex<[BTreeMap<u64, String>; 2]>);
+pub(super) struct Handovers(Mutex<[BTreeMap<u64, String>; 2]>);
 
 impl Node {
-    pub(crate) fn keep_poll_handover(&self, series: u64, handover: String) {
-        let [newer, older] = &mut *self.inner.poll_handovers.0.lock();
+    /// Returns the keeper, which is this node.
+    pub(crate) fn keep_handover(&self, series: u64, handover: String) -> NodeId {
+        let [newer, older] = &mut *self.inner.handovers.0.lock();
         if newer.len() >= HANDOVERS_MAX / 2 {
             *older = std::mem::take(newer);
         }
         newer.insert(series, handover);
+        self.inner.consensus.node()
     }
 
     /// Takes a handover from the node that has kept it.
-    pub(crate) async fn take_poll_handover(&self, keeper: NodeId, series: u64) -> Option<String> {
+    pub(crate) async fn take_handover(&self, keeper: NodeId, series: u64) -> Option<String> {
         let consensus = &self.inner.consensus;
         let call = TakeHandover { series };
         if keeper == consensus.node() {
-            return self.take_local_poll_handover(&call);
+            return self.take_local_handover(&call);
         }
         let peer = consensus.peers().connect(&consensus.member_address(keeper)?, Some(keeper), Channel::Status);
         peer.ask(&call, TAKE_TIMEOUT).await.ok()?
     }
 
-    pub(crate) fn take_local_poll_handover(&self, TakeHandover { series }: &TakeHandover) -> Option<String> {
-        self.inner.poll_handovers.0.lock().iter_mut().find_map(|generation| generation.remove(series))
+    pub(crate) fn take_local_handover(&self, TakeHandover { series }: &TakeHandover) -> Option<String> {
+        self.inner.handovers.0.lock().iter_mut().find_map(|generation| generation.remove(series))
     }
 }

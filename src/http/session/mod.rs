@@ -7,6 +7,8 @@
 //! If a session check gets no answer, a stream of public topics is served anonymously, and the check is
 //! [deferred](DeferredSessionCheck): the node asks the stream to reconnect once the application has a call to spare.
 
+mod series;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,16 +18,16 @@ use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 use tower::Service;
 
+use self::series::{Cookies, Series};
 use super::access::Caller;
 use super::limits::Remote;
 use super::metrics::StreamResult;
-use super::query::Parameters;
 use super::refusal::{RefusalAttribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
@@ -33,10 +35,8 @@ use super::retry_later::RetryLater;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::Credential;
-use crate::forward_auth::{
-    Arrival, AuthResult, ContinuedPoll, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable,
-};
-use crate::node::stream::{DeferredSessionCheck, PollToken};
+use crate::forward_auth::{Arrival, AuthResult, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable};
+use crate::node::stream::DeferredSessionCheck;
 
 /// How long a stream whose call was late or has failed waits before it joins the queue of deferred checks.
 const DELAY_AFTER_FAILED_CALL: Duration = Duration::from_secs(30);
@@ -50,6 +50,9 @@ struct SessionContext {
     body: ReplayableBody,
     /// The application's `Set-Cookie`, which is added even to an error response.
     cookies: Mutex<Vec<HeaderValue>>,
+    series: OnceLock<Series>,
+    /// The response that sets the cookies in place of a stream.
+    redirect: OnceLock<Redirect>,
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
     /// stale, so a denial triggers a fresh check.
     cached_identity: OnceLock<(Session, Arc<Credential>)>,
@@ -74,6 +77,8 @@ pub(super) async fn route(
     let context = Arc::new(SessionContext {
         body: body.clone(),
         cookies: Mutex::default(),
+        series: OnceLock::new(),
+        redirect: OnceLock::new(),
         cached_identity: OnceLock::new(),
         unanswered_check: OnceLock::new(),
     });
@@ -116,7 +121,7 @@ impl SessionContext {
         let Some((session, cached_identity)) = self.cached_identity.get() else { return Ok(None) };
         let _permit = if RequestKind::of(&parts).is_stream() { admit_pending_stream(app, &parts)? } else { None };
         let Identity { user, cookies, .. } = forward_auth.refresh(session).await;
-        self.pass_on_cookies(app, &parts, session, &user, cookies);
+        self.pass_on_cookies(app, session, &user, cookies);
 
         let Ok(user) = user else { return Ok(None) };
         if user.as_ref().is_some_and(|user| user.has_same_permissions(cached_identity)) {
@@ -128,29 +133,15 @@ impl SessionContext {
         Ok(Some(Request::from_parts(parts, self.body.replay())))
     }
 
-    /// Adds the application's cookies to the response. A poll then ends at once, and hands its `user` over to the next.
-    fn pass_on_cookies(
-        &self,
-        app: &App,
-        parts: &Parts,
-        session: &Session,
-        user: &AuthResult,
-        cookies: Vec<HeaderValue>,
-    ) {
+    /// Adds the application's cookies to the response. In a [`Series`], the next request takes the `user` over.
+    fn pass_on_cookies(&self, app: &App, session: &Session, user: &AuthResult, cookies: Vec<HeaderValue>) {
         if cookies.is_empty() {
             return;
         }
-        if let Some((token, _)) = continued_poll(parts) {
-            // The previous poll has only just set cookies, but its handover was lost. If this one also ended at once, the
-            // client could poll without a pause for ever.
-            if token.handover_keeper.is_some() {
-                return;
-            }
-            if let Ok(user) = user
-                && let Some(handover) = session.hand_over(user.as_deref(), &cookies)
-            {
-                app.node.keep_poll_handover(token.series, handover);
-            }
+        match self.series.get().map(|series| series.hand_over(&app.node, session, user, &cookies)) {
+            Some(Cookies::Dropped) => return,
+            Some(Cookies::SetBy(redirect)) => _ = self.redirect.set(redirect),
+            Some(Cookies::Set) | None => {}
         }
         self.cookies.lock().extend(cookies);
     }
@@ -183,11 +174,10 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _pending = overload.map(|overload| overload.track_pending_users());
 
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
-    let (poll_token, poll) = continued_poll(parts).unzip();
-    let session = forward_auth.session(credentials, arrival, poll);
-    if let Some(PollToken { series, handover_keeper: Some(keeper), .. }) = poll_token
-        && let Some(handover) = Box::pin(app.node.take_poll_handover(keeper, series)).await
-        && let Some(user) = session.take_over(&handover)
+    let mut series = Series::of(parts);
+    let session = forward_auth.session(credentials, arrival, series.as_ref().and_then(Series::poll_series));
+    if let Some(series) = &mut series
+        && let Some(user) = series.take_over(&app.node, &session).await
         && !user.as_deref().is_some_and(is_revoked)
     {
         return Ok(user);
@@ -207,9 +197,11 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         overload.unchecked_streams.record_progress();
     }
 
-    let context = parts.extensions.get::<Arc<SessionContext>>();
-    if let Some(context) = context {
-        context.pass_on_cookies(app, parts, &session, &user, cookies);
+    if let Some(context) = parts.extensions.get::<Arc<SessionContext>>() {
+        if let Some(series) = series {
+            context.series.get_or_init(|| series);
+        }
+        context.pass_on_cookies(app, &session, &user, cookies);
         if !is_fresh && let Ok(Some(user)) = &user {
             context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
             context.body.record();
@@ -251,22 +243,14 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, cause: Unavailable) -
     })
 }
 
-/// If the request is a long poll that follows an earlier one, returns its token and what it asks for. A topic in the
-/// URL's path is not included.
-fn continued_poll(parts: &Parts) -> Option<(PollToken, ContinuedPoll)> {
-    if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
-        return None;
-    }
-    let query = parts.uri.query()?;
-    let mut parameters = Parameters::parse(query);
-    let token: PollToken = parameters.take_one("poll").ok()??.parse().ok()?;
-    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
-    Some((token, ContinuedPoll { series: format!("{} {selection:?}", token.series), query: query.to_owned() }))
-}
-
 /// Whether the response will pass on cookies of the application.
 pub(super) fn sets_cookies(parts: &Parts) -> bool {
     parts.extensions.get::<Arc<SessionContext>>().is_some_and(|context| !context.cookies.lock().is_empty())
+}
+
+/// The redirect with which a stream must be answered, because it sets cookies.
+pub(super) fn cookie_redirect(parts: &Parts) -> Option<Redirect> {
+    parts.extensions.get::<Arc<SessionContext>>()?.redirect.get().cloned()
 }
 
 /// Returns the deferred session check, if that is why the caller is treated as anonymous. A raw stream gets none, since it
@@ -309,6 +293,8 @@ mod tests {
         parts.extensions.insert(Arc::new(SessionContext {
             body: ReplayableBody::new(body),
             cookies: Mutex::default(),
+            series: OnceLock::new(),
+            redirect: OnceLock::new(),
             cached_identity: OnceLock::new(),
             unanswered_check: (Unavailable::Overloaded, DeferredSessionCheck::due_after(true, async {})).into(),
         }));

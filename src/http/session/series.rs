@@ -1,0 +1,142 @@
+//! Keeps a proxy from holding the application's cookies back.
+//!
+//! A proxy may pass a response on only when it is complete, and a cookie that arrives late could undo a sign-out. So a
+//! response that sets cookies ends at once, and the next request of its series stays open in its place:
+//!
+//! - The next poll follows anyway, and its token says where the [handover](crate::node::handovers) is.
+//! - A browser's stream is redirected to its own URL, with the parameter `handover`. Other clients of streams get the
+//!   cookies with their events, since they may not follow redirects, and their cookies are no browser's.
+
+use std::sync::Arc;
+
+use axum::http::HeaderValue;
+use axum::http::header::USER_AGENT;
+use axum::http::request::Parts;
+use axum::response::Redirect;
+
+use crate::auth::Credential;
+use crate::domain::NodeId;
+use crate::forward_auth::{AuthResult, HandoverScope, Session};
+use crate::http::query::Parameters;
+use crate::http::request_kind::RequestKind;
+use crate::node::Node;
+use crate::node::stream::PollToken;
+
+/// What a redirect adds to the query, before the keeper and the id of the series.
+const HANDOVER_PARAMETER: &str = "handover=";
+
+/// Limit on the query and the cookies of a redirect together. By default, nginx answers 502 instead of a response whose
+/// headers exceed 4 KiB (`proxy_buffer_size`).
+const REDIRECT_BYTES_MAX: usize = 3_500;
+
+/// A query this short is redirected with cookies of any size, since it adds little to them.
+const SHORT_QUERY_BYTES_MAX: usize = 256;
+
+/// A request's place in a series of requests that a client makes for one subscription.
+#[derive(Debug)]
+pub(super) struct Series {
+    id: u64,
+    /// The node that keeps a handover for this request, according to its URL.
+    keeper: Option<NodeId>,
+    /// Whether the previous request has only just set cookies.
+    follows_cookies: bool,
+    /// The query of a stream, without its `handover`. `None` for a poll.
+    stream_query: Option<String>,
+    scope: HandoverScope,
+}
+
+/// What becomes of the cookies that a request's session check has returned.
+#[derive(Debug)]
+pub(super) enum Cookies {
+    /// The response sets them.
+    Set,
+    /// A redirect sets them, in place of the stream.
+    SetBy(Redirect),
+    /// The previous request has only just set cookies, but its handover was of no use. If this one also ended at once,
+    /// the series could go on without a pause for ever.
+    Dropped,
+}
+
+impl Series {
+    /// Returns `None` unless the request is a poll that follows an earlier one, or a browser's stream.
+    pub(super) fn of(parts: &Parts) -> Option<Self> {
+        let query = parts.uri.query().unwrap_or_default();
+        let is_browser = || parts.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"));
+        match RequestKind::of(parts) {
+            RequestKind::Poll { .. } => Self::of_poll(query),
+            RequestKind::Stream | RequestKind::RawStream => is_browser().then(|| Self::of_stream(query)),
+            RequestKind::BufferingCheck | RequestKind::HubStream | RequestKind::Other => None,
+        }
+    }
+
+    fn of_poll(query: &str) -> Option<Self> {
+        let mut parameters = Parameters::parse(query);
+        let PollToken { series: id, handover_keeper: keeper, .. } = parameters.take_one("poll").ok()??.parse().ok()?;
+        let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
+        let scope = HandoverScope { series: format!("{id} {selection:?}"), query: query.to_owned() };
+        Some(Self { id, keeper, follows_cookies: keeper.is_some(), stream_query: None, scope })
+    }
+
+    fn of_stream(query: &str) -> Self {
+        let (handovers, others): (Vec<_>, Vec<_>) =
+            query.split('&').partition(|pair| pair.starts_with(HANDOVER_PARAMETER));
+        let previous = handovers.last().and_then(|pair| {
+            let (keeper, id) = pair.strip_prefix(HANDOVER_PARAMETER)?.split_once('.')?;
+            Some((NodeId::new(keeper.parse().ok()?), id.parse().ok()?))
+        });
+        let (keeper, id) = previous.unzip();
+        let id = id.unwrap_or_else(|| fastrand::u64(..));
+
+        let stream_query = others.join("&");
+        let scope = HandoverScope { series: format!("{id} {stream_query}"), query: query.to_owned() };
+        // Chromium's `EventSource` reconnects to the URL of its last redirect, so the URL alone shows nothing.
+        Self { id, keeper, follows_cookies: false, stream_query: Some(stream_query), scope }
+    }
+
+    /// If this is a poll, returns what it has in common with the others of its series.
+    pub(super) fn poll_series(&self) -> Option<&str> {
+        self.stream_query.is_none().then_some(&self.scope.series)
+    }
+
+    /// Returns the result of the previous request's session check, if it was handed over to this `session`.
+    pub(super) async fn take_over(&mut self, node: &Node, session: &Session) -> Option<Option<Arc<Credential>>> {
+        let handover = Box::pin(node.take_handover(self.keeper?, self.id)).await?;
+        self.follows_cookies = true;
+        session.take_over(&self.scope, &handover)
+    }
+
+    /// Hands `user` over to the next request, if this one is to end at once to set the `cookies`.
+    pub(super) fn hand_over(
+        &self,
+        node: &Node,
+        session: &Session,
+        user: &AuthResult,
+        cookies: &[HeaderValue],
+    ) -> Cookies {
+        if self.follows_cookies {
+            return Cookies::Dropped;
+        }
+        if self.stream_query.as_ref().is_some_and(|query| !fits_in_redirect(query, cookies)) {
+            return Cookies::Set;
+        }
+
+        // Even an empty handover tells the next request that it follows cookies.
+        let handover = user.as_ref().ok().and_then(|user| session.hand_over(&self.scope, user.as_deref(), cookies));
+        let keeper = node.keep_handover(self.id, handover.unwrap_or_default());
+        match &self.stream_query {
+            Some(query) => Cookies::SetBy(self.redirect(query, keeper)),
+            None => Cookies::Set,
+        }
+    }
+
+    /// The location has no path, since a proxy may have removed a prefix from it.
+    fn redirect(&self, query: &str, keeper: NodeId) -> Redirect {
+        let separator = if query.is_empty() { "" } else { "&" };
+        Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{keeper}.{}", self.id))
+    }
+}
+
+fn fits_in_redirect(query: &str, cookies: &[HeaderValue]) -> bool {
+    let cookie_bytes: usize = cookies.iter().map(HeaderValue::len).sum();
+    query.len() <= SHORT_QUERY_BYTES_MAX || query.len() + cookie_bytes <= REDIRECT_BYTES_MAX
+}
