@@ -32,7 +32,7 @@ endif
 # `make verify-core` leaves out the console, the examples, and the guides for other frameworks and languages.
 ifdef CORE_ONLY
 test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie failover http2 origins rights stalled streams)
-test-guides: ARGS = $(addsuffix .test.js,first-application agents production proxies runbook webhook)
+test-guides: ARGS = $(addsuffix .test.js,first-application agents alerts dashboard production proxies runbook webhook)
 endif
 
 # One build for `make start`, `make test` and all steps, so that a test that has failed runs again without compiling. Incremental compilation and line

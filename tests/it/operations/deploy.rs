@@ -1,16 +1,10 @@
-//! The files of deploy/ for Grafana, systemd and Debian, as far as they can be checked without running them.
+//! The files of deploy/ for systemd and Debian, as far as they can be checked without running them.
 
 use std::fs;
 use std::process::Command;
 
 use crate::support::program::repl;
 use crate::support::repository::read;
-
-#[test]
-fn the_dashboard_has_panels() {
-    let dashboard: serde_json::Value = serde_json::from_str(&read("deploy/grafana/repl.json")).expect("JSON");
-    assert!(dashboard["panels"].as_array().is_some_and(|panels| !panels.is_empty()));
-}
 
 #[test]
 #[ignore = "needs systemd-analyze"]
