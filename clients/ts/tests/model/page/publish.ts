@@ -7,7 +7,7 @@ import type {Page} from './page.js'
 /** The default retry timeout of a `latest` value. */
 const LATEST_TIMEOUT_MS = 2_000
 
-/** After this many useless tokens, a rejected publish gets no new one for some time: see docs/reference/protocol.md. */
+/** After this many useless tokens, a rejected publish gets no new one for some time: see tests/retries/README.md. */
 const USELESS_TOKENS_MAX = 2
 
 interface Options {

@@ -6,7 +6,7 @@ const BASE_MS = 2_500
 /** A token fetch counts as one. Most calls take under five, but a call may wait while forbidden topics are singled out. */
 const ROUND_TRIPS_MAX = 20
 
-/** Each subscription that is rejected may cost another useless token, which counts for some time: see docs/reference/protocol.md. */
+/** Each subscription that is rejected may cost another useless token, which counts for some time: see tests/retries/README.md. */
 const REJECTION_MS = 1_000
 const REJECTIONS_MAX = 5
 export const RENEWAL_WINDOW_MS = 5_000
