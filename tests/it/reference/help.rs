@@ -1,5 +1,8 @@
 //! The commands' help for the reference, which shows once what many commands repeat.
 
+use repl::config::{CONFIG, SETTINGS};
+
+use super::markdown::wrapped;
 use crate::support::program::stdout_of;
 
 /// Separates the options of a paragraph.
@@ -47,21 +50,39 @@ impl OptionGroup {
 
 /// A command's section, with links to the `groups` in place of their options.
 pub(super) fn section(command: &str, help: &str, groups: &[OptionGroup]) -> String {
+    let name = format!("repl {command}");
     let mut paragraphs = paragraphs(help);
-    // Subcommands have their own sections. The list of all commands stays, as an overview.
-    paragraphs.retain(|paragraph| command.is_empty() || !paragraph.starts_with("Commands:\n"));
+    // Each command has its own section, whose heading already shows a usage without arguments.
+    let plain_usage = format!("Usage: {name} [OPTIONS]");
+    paragraphs.retain(|paragraph| !paragraph.starts_with("Commands:\n") && *paragraph != plain_usage);
 
     let groups: Vec<_> = groups.iter().filter(|group| group.is_in(&paragraphs)).collect();
-    let without_groups = |paragraph: &String| {
-        let own = paragraph.split(OPTION_START).filter(|option| !groups.iter().any(|group| group.explains(option)));
-        own.collect::<Vec<_>>().join(OPTION_START)
-    };
+    let mut own = Vec::new();
+    let mut settings: Vec<String> = Vec::new();
+    for paragraph in &paragraphs {
+        let parts = paragraph.split(OPTION_START).filter(|part| !groups.iter().any(|group| group.explains(part)));
+        let (of_node, rest): (Vec<_>, Vec<_>) = parts.partition(|part| is_setting(part));
+        settings.extend(of_node.iter().map(|option| format!("`--{}`", option_name(option))));
+        own.push(rest.join(OPTION_START));
+    }
     let is_bare_heading = |paragraph: &String| paragraph.ends_with(':') && !paragraph.contains([' ', '\n']);
-    let own: Vec<_> = paragraphs.iter().map(without_groups).filter(|paragraph| !is_bare_heading(paragraph)).collect();
+    own.retain(|paragraph| !is_bare_heading(paragraph));
 
-    let text = format!("\n## {}\n\n```text\n{}\n```\n", format!("repl {command}").trim(), own.join("\n\n"));
-    let links: Vec<_> = groups.iter().map(|group| group.link()).collect();
-    if links.is_empty() { text } else { format!("{text}\nShared options: {}.\n", links.join(", ")) }
+    let mut text = format!("\n## {}\n\n```text\n{}\n```\n", name.trim(), own.join("\n\n"));
+    let links = groups.iter().map(|group| group.link()).collect();
+    for (label, items) in [("Shared options", links), ("[Settings](settings.md) of a node", settings)] {
+        if !items.is_empty() {
+            text.push('\n');
+            text += &wrapped(&format!("{label}: {}.", items.join(", ")), "");
+        }
+    }
+    text
+}
+
+/// Whether an option is a node's setting, which its own page explains.
+fn is_setting(option: &str) -> bool {
+    let mut settings = SETTINGS.iter().chain([&CONFIG]);
+    settings.any(|setting| setting.name() == option_name(option) && option.contains(&setting.variable()))
 }
 
 /// The paragraphs of a help text, without `--help` and the usual exit codes.
