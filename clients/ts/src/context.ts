@@ -7,7 +7,7 @@ import type {ClientOptions} from './options.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
 import type {UselessRenewal} from './renewal.js'
 import {withLiveConnections} from './runtime.js'
-import type {Sharing} from './sharing.js'
+import type {SendShared} from './sharing.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 import type {Schemas} from './topic-map.js'
@@ -53,28 +53,32 @@ export interface Context {
   readonly schemas: Schemas | undefined
   readonly onGap: ClientOptions['onGap']
   readonly takeTurn: TakeTurn
-  /** @internal */
-  readonly sharing: Sharing
+  /** @internal It is unset in a page, where each topic has its own requests. */
+  readonly sendShared: SendShared | undefined
   readonly lingerers: Lingerers
 }
 
-export function createContext({
-  url,
-  token,
-  tokenFor,
-  clock = systemClock,
-  fetch,
-  credentials,
-  backoffMinMs = 200,
-  backoffMaxMs = 15_000,
-  keepAliveMs = 15_000,
-  answerMs: timeoutMs = 10_000,
-  as: user,
-  compress,
-  transport,
-  topics: schemas,
-  onGap,
-}: ClientOptions): Context {
+/** @internal */
+export function createContext(
+  {
+    url,
+    token,
+    tokenFor,
+    clock = systemClock,
+    fetch,
+    credentials,
+    backoffMinMs = 200,
+    backoffMaxMs = 15_000,
+    keepAliveMs = 15_000,
+    answerMs: timeoutMs = 10_000,
+    as: user,
+    compress,
+    transport,
+    topics: schemas,
+    onGap,
+  }: ClientOptions,
+  sendShared?: SendShared,
+): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
   const needs = tokenFor && createNeeds(tokenFor)
   const nodes = createNodes(url, clock, backoffMs)
@@ -116,7 +120,7 @@ export function createContext({
     schemas,
     onGap,
     takeTurn: createTurns(),
-    sharing: {pauses: 0, pausedUntil: -Infinity},
+    sendShared,
     lingerers: new Map(),
   }
 }

@@ -75,8 +75,8 @@ export interface ClientOptions {
   readonly backoffMaxMs?: number
   /**
    * Replaces the global `fetch`, except for the stream of `createSharedClient`. In Safari 26.4 and later, the last
-   * message of a burst can then be a second late. One request may carry several calls, so if the function adds a user's
-   * credentials, create a client for each user.
+   * message of a burst can then be a second late. In a backend, one request may carry several calls, so if the function
+   * adds a user's credentials, create a client for each user.
    */
   readonly fetch?: typeof globalThis.fetch
   /** Replaces the system clock. */

@@ -10,11 +10,21 @@ import {BATCH_CHARS_MAX, SHARING_PAUSE_MS_MAX, SHARING_PAUSE_MS_MIN} from './lim
 import type {Acknowledgement} from './message.js'
 import {isAboutToken} from './policy.js'
 import {BATCH_LINES_MAX} from './publish.js'
+import {withKey, type Line, type Outgoing, type QueueControl, type QueueOptions} from './queue.js'
 import {request, type Attempts} from './request.js'
+import {onAbort} from './signal.js'
 import {userOf} from './token.js'
 
+/** Sends a queue's batch, first in a request that it may share with other topics, until each message has its result. */
+export type SendShared = <Entry extends Outgoing>(
+  context: Context,
+  batch: readonly (Entry & Line)[],
+  options: QueueOptions<Entry>,
+  queue: QueueControl<Entry>,
+) => Promise<void>
+
 /** A topic's batch, which becomes one line of a shared request. */
-export interface Offer {
+interface Offer {
   readonly topic: string
   /** The messages as JSON, with their keys. */
   readonly messages: readonly string[]
@@ -29,7 +39,7 @@ export interface Offer {
 export type Resend = Pick<Request, 'origin' | 'sender' | 'failure' | 'send'>
 
 /** A client's state of sharing. */
-export interface Sharing {
+interface Sharing {
   /** The group that the batches of this tick join. */
   collecting?: Group | undefined
   /** How often in a row the topics' routes have stored what a shared request could not. */
@@ -61,17 +71,47 @@ interface Attempt {
   readonly ageMs: () => number
 }
 
+export function createSharing(): SendShared {
+  const sharing: Sharing = {pauses: 0, pausedUntil: -Infinity}
+
+  return async (context, batch, {topic, signal, isSendable}, queue) => {
+    let open = batch.length
+    const isValidFor = (user: string): boolean =>
+      open === batch.length && !signal?.aborted && batch.every((line) => isSendable(line, user))
+
+    // The token is held so that a resend has the same one.
+    const release = context.tokens.hold()
+    let stopListening!: () => void
+    const outcome = await new Promise<Acknowledgement[] | Resend>((settle) => {
+      const messages = batch.map(withKey)
+      const withdraw = share(context, sharing, {topic, messages, writerSeq: batch[0]?.writerSeq, isValidFor, settle})
+      queue.watch(({isSent}) => {
+        if (isSent && --open === 0) withdraw()
+      })
+      stopListening = onAbort(signal, () => {
+        withdraw()
+        settle({})
+      })
+    })
+
+    queue.watch(undefined)
+    stopListening()
+    if (Array.isArray(outcome)) queue.acknowledge(batch, (n) => outcome[n] as Acknowledgement)
+    else await queue.send(batch, outcome)
+    release()
+  }
+}
+
 /**
  * Queues a batch until the end of the tick. Returns a function that says that nobody waits for its result any more. The
  * batch is settled only with its request, or the topic's next batch could overtake it.
  */
-export function share(context: Context, offer: Offer): () => void {
-  const {sharing} = context
+function share(context: Context, sharing: Sharing, offer: Offer): () => void {
   const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
   const hasRoom = (group: Group): boolean =>
     group.messages + offer.messages.length <= BATCH_LINES_MAX && group.chars + chars <= BATCH_CHARS_MAX
 
-  const group = sharing.collecting && hasRoom(sharing.collecting) ? sharing.collecting : openGroup(context)
+  const group = sharing.collecting && hasRoom(sharing.collecting) ? sharing.collecting : openGroup(context, sharing)
   group.offers.push(offer)
   group.messages += offer.messages.length
   group.chars += chars
@@ -81,15 +121,14 @@ export function share(context: Context, offer: Offer): () => void {
   }
 }
 
-function openGroup(context: Context): Group {
-  const {sharing, clock} = context
+function openGroup(context: Context, sharing: Sharing): Group {
   const group: Group = {offers: [], withdrawn: 0, messages: 0, chars: 0}
 
   // This avoids `queueMicrotask`, which an application's tests may have replaced with a fake timer.
   void Promise.resolve().then(() => {
     sharing.collecting = undefined
-    const isShared = group.offers.length > 1 && clock.now() >= sharing.pausedUntil
-    if (isShared) void post(context, group)
+    const isShared = group.offers.length > 1 && context.clock.now() >= sharing.pausedUntil
+    if (isShared) void post(context, sharing, group)
     else for (const offer of group.offers) offer.settle({})
   })
   sharing.collecting = group
@@ -97,8 +136,8 @@ function openGroup(context: Context): Group {
 }
 
 /** Makes one attempt, and settles each batch. */
-async function post(context: Context, group: Group): Promise<void> {
-  const {sharing, clock, states, needs} = context
+async function post(context: Context, sharing: Sharing, group: Group): Promise<void> {
+  const {clock, states, needs} = context
   const attempt: Attempt = {ageMs: stopwatch(clock)}
   const need = {publish: group.offers.map(({topic}) => topic)}
   const sent: Offer[] = []
@@ -119,8 +158,8 @@ async function post(context: Context, group: Group): Promise<void> {
     if (!sent.every((offer, n) => isResultOf(offer, results[n]))) throw foreign(`${attempt.url}`, 200)
   } catch (error) {
     // The calls may have no time left to show that their topics' routes work.
-    if ((error as UnavailableError).code === 'timeout') pause(context)
-    const resend = resendAfter(attempt, error, !isBusyBroker(error as UnavailableError))
+    if ((error as UnavailableError).code === 'timeout') pause(context, sharing)
+    const resend = resendAfter(sharing, attempt, error, !isBusyBroker(error as UnavailableError))
     for (const offer of group.offers) offer.settle(resend)
     return
   } finally {
@@ -140,7 +179,7 @@ async function post(context: Context, group: Group): Promise<void> {
     // An application's permission check may need to see the topic in the URL.
     const error = statusError(problem.status ?? 0, {isBroker: true, problem, isLarge: false}, retryAfter * 1_000)
     if (isAboutToken(error)) hasWorked = false
-    offer.settle(resendAfter(attempt, error, isAboutToken(error)))
+    offer.settle(resendAfter(sharing, attempt, error, isAboutToken(error)))
   })
   if (hasWorked) sharing.pauses = 0
 }
@@ -184,7 +223,7 @@ function isResultOf(offer: Offer, result: LineResult | undefined): boolean {
 }
 
 /** @param mayNeedRoute Whether the failure may be due to the shared route. */
-function resendAfter({url, token, ageMs}: Attempt, error: unknown, mayNeedRoute: boolean): Resend {
+function resendAfter(sharing: Sharing, {url, token, ageMs}: Attempt, error: unknown, mayNeedRoute: boolean): Resend {
   const {code, status = 0} = error as UnavailableError
   const sender = url && userOf(token)
   const mayBeStored = url && !(status >= 400 && status < 500)
@@ -196,7 +235,7 @@ function resendAfter({url, token, ageMs}: Attempt, error: unknown, mayNeedRoute:
   // A success at another node, or with another token, says nothing about the route.
   const sendAndCompare: typeof send = async (context, nextUrl, nextToken, ...rest) => {
     const response = await send(context, nextUrl, nextToken, ...rest)
-    if (mayNeedRoute && nextUrl === url && nextToken === token) pause(context)
+    if (mayNeedRoute && nextUrl === url && nextToken === token) pause(context, sharing)
     return response
   }
   return {origin, sender, failure: counts ? {url, error} : undefined, send: sendAndCompare}
@@ -206,7 +245,7 @@ function isBusyBroker({code, response}: UnavailableError): boolean {
   return code === 'busy' && !!response?.isBroker
 }
 
-function pause({sharing, clock}: Context): void {
+function pause({clock}: Context, sharing: Sharing): void {
   const now = clock.now()
   if (now < sharing.pausedUntil) return
   sharing.pausedUntil = now + Math.min(SHARING_PAUSE_MS_MIN * 2 ** sharing.pauses++, SHARING_PAUSE_MS_MAX)
