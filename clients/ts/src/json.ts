@@ -1,3 +1,6 @@
+import {isPlain} from './plain-data.js'
+import {isPlainData} from './runtime.js'
+
 /** Parses JSON, and returns `undefined` for any other text. */
 export function parseJson(text = ''): unknown {
   try {
@@ -6,9 +9,6 @@ export function parseJson(text = ''): unknown {
     return undefined
   }
 }
-
-/** Deeper values may be circular, which only `JSON.stringify` detects. */
-const PLAIN_DEPTH_MAX = 8
 
 /** The built-in types whose content `JSON.stringify` leaves out, even if an instance has fields of its own. */
 const OPAQUE = / (Map|Set|Error|Promise|Blob|File)]/
@@ -20,29 +20,13 @@ const OPAQUE = / (Map|Set|Error|Promise|Blob|File)]/
  */
 export function toJson(value: unknown): string {
   // A replacer makes `JSON.stringify` several times slower.
-  if (isPlainData(value, PLAIN_DEPTH_MAX)) return JSON.stringify(value)
+  if (isPlainData(value)) return JSON.stringify(value)
 
   return JSON.stringify(value, function (this: Record<string, unknown>, key: string, member: unknown) {
     const lost = describeLoss(this, key, member)
     if (lost) throw new TypeError(`JSON can't hold ${lost}${key && ` in \`${key}\``}: convert it to plain data`)
     return member
   })
-}
-
-/** Whether a value consists only of JSON's own types, and of members that are `undefined`. */
-function isPlainData(value: unknown, depth: number): boolean {
-  if (typeof value !== 'object')
-    return typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)
-  if (value === null) return true
-  if (depth === 0 || 'toJSON' in value) return false
-
-  const isArray = Array.isArray(value)
-  if (!isArray && !isPlain(value)) return false
-  for (const member of isArray ? value : Object.values(value)) {
-    const isLeftOut = member === undefined && !isArray
-    if (!isLeftOut && !isPlainData(member, depth - 1)) return false
-  }
-  return true
 }
 
 /** Names what JSON would lose of `parent[key]`, if anything. `member` is that value after its `toJSON`. */
@@ -57,10 +41,4 @@ function describeLoss(parent: Record<string, unknown>, key: string, member: unkn
 
   const isEmptied = OPAQUE.test(Object.prototype.toString.call(member)) || Object.keys(member).length === 0
   return isEmptied && `an instance of ${member.constructor?.name || 'a class'}`
-}
-
-/** Whether an object belongs to no class. It may come from another realm, such as a frame. */
-function isPlain(value: object): boolean {
-  const prototype: unknown = Object.getPrototypeOf(value)
-  return !prototype || !Object.getPrototypeOf(prototype)
 }

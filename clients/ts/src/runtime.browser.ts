@@ -12,3 +12,8 @@ export function avoidOldConnections(): void {}
 export function withLiveConnections(fetch: typeof globalThis.fetch): typeof globalThis.fetch {
   return fetch
 }
+
+/** A page encodes too few values to need the fast path of `toJson`. */
+export function isPlainData(): boolean {
+  return false
+}

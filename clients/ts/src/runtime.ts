@@ -2,6 +2,7 @@ import {UnavailableError} from './error.js'
 import type {StateStore} from './state.js'
 
 export {avoidOldConnections, withLiveConnections} from './dead-connections.js'
+export {isPlainData} from './plain-data.js'
 
 /** How many requests Bun's `fetch` runs at once by default. It silently queues the others. */
 const BUN_REQUESTS_MAX = 256
