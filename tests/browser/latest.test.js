@@ -42,7 +42,7 @@ test('the client on a slow link shows recent positions behind nginx', {skip: ski
   const port = await freePorts()
   const ports = {7375: node.port, 7385: node.port, 7395: node.port, [PROXIES.nginx.port]: port}
   await startProxy(t, 'nginx', PROXIES.nginx.wrap(substitute(configurationOf('nginx'), ports)), port)
-  await checkMap(t, {node, port, code: `const {createClient} = await import('/dist/index.js')\n${client}`})
+  await checkMap(t, {node, port, code: client.replace(/import (.*) from .*/, "const $1 = await import('/dist/index.js')")})
 })
 
 /** Runs a map of the guide behind a slow link to `port`, while couriers report and leave. */

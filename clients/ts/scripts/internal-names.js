@@ -3,10 +3,10 @@
  * application, broker, platform or other tab reads or writes them. A member that is missing here only costs bytes.
  */
 export const INTERNAL_NAMES = `
-  acknowledge asked avoid backoffMs begin beginsEarlier buffering canRenew chars choose closing
-  currentGeneration cursors deletions denial discard dispatch dispatcher drained earlier endsAt
+  acknowledge adapt asked avoid backoffMs begin beginsEarlier buffering canRenew chars choose closing createOwnStreams
+  createSkipping currentGeneration cursors deletions denial discard dispatch dispatcher drained earlier endsAt
   expectsRejection expiry expiryWaitMs failover failures generation hasTime hasUserChanged hold holders idleMs
-  interruptions invalidate isAbsent isBrowser isChecking isDecided isFresh isLate isPolling isRejected
+  interruptions invalidate isAbsent isBrowser isChecking isDecided isFetched isFresh isLate isPolling isRejected
   isRenewed isRepeatable isRequest isSendable isSent isUnreadable isUp isValidFor learn leave linger lingerers listen
   marginMs mayChange mustReplace naming needs newToken newest nextNodes notBefore onChunk onIdle onOver onSettled pass
   positions prefetch presumedUser probes publishes reach received receivedAt reconnect record recordCall refreshes

@@ -5,6 +5,7 @@ import type {Gap, Message} from './message.js'
 import type {Selection, StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import type {Start} from './start.js'
+import type {createStreams} from './streams.js'
 
 /** A subscription, as a {@link Transport} sees it. */
 export interface Subscriber {
@@ -12,8 +13,8 @@ export interface Subscriber {
   readonly selection: Selection
   /** Where the subscription starts. */
   from: StartPosition
-  /** Whether only the latest value of each topic matters. `from` and the cursors are then ignored. */
-  readonly isLatest?: boolean | undefined
+  /** Is set for the latest values, whose subscribers share a stream of their own. It ignores `from` and the cursors. */
+  readonly createOwnStreams?: typeof createStreams | undefined
   /** The last cursor that this subscriber has received. `shared.cursor` may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
   /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
@@ -40,7 +41,7 @@ export interface Subscriber {
   /** Receives the watched presence at the start, and after every change. */
   presence(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
-  /** With `isLatest`: all topics are sent again, and those that aren't before `ready` have no value. */
+  /** For the latest values: all topics are sent again, and those that aren't before `ready` have no value. */
   reset?(): void
   /** A topic's final message was published. Called again after each reconnection. */
   topicEnded(topic: string): void

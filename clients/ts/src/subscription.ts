@@ -3,8 +3,8 @@ import {cursorBefore, isRollback, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
 import {gapError, isTrimmedStart, keepNothing, type GapOptions} from './gaps.js'
 import {checkOptions} from './known-options.js'
-import {forLatestValues, type KnownValues} from './latest-values.js'
-import {LATE_MS, UNREAD_MAX} from './limits.js'
+import type {Latest} from './latest-values.js'
+import {UNREAD_MAX} from './limits.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
 import type {Needs} from './needs.js'
@@ -32,12 +32,12 @@ export interface SubscribeOptions extends GapOptions {
    */
   readonly from?: StartPosition
   /**
-   * Starts with the newest message of each topic, and skips to the newest ones whenever the link, your loop or a
-   * reconnect falls behind. Messages then keep their order only within a topic. `onDeleted` reports each topic that has
-   * lost its value, however long the client was offline. The subscription takes no `from`, and has no `cursor`. It needs
-   * nodes of 0.10.0 or later.
+   * Pass the import {@link latest}. The subscription starts with the newest message of each topic, and skips to the
+   * newest ones whenever the link, your loop or a reconnect falls behind. Messages then keep their order only within a
+   * topic. `onDeleted` reports each topic that has lost its value, however long the client was offline. The subscription
+   * takes no `from`, and has no `cursor`. It needs nodes of 0.10.0 or later.
    */
-  readonly latest?: boolean | undefined
+  readonly latest?: Latest | false | undefined
   /** Called when a topic is deleted. The subscription continues if the topic is created again. */
   readonly onDeleted?: (topic: string) => void
   /**
@@ -55,8 +55,6 @@ export interface SubscribeOptions extends GapOptions {
   readonly signal?: AbortSignal
   /** @internal Called when `ready` resolves, and again when the replay that follows an `epoch` gap is over. */
   readonly onReady?: () => void
-  /** @internal With `latest`: what earlier subscriptions have delivered, which this one continues. */
-  readonly known?: KnownValues
 }
 
 export interface Subscription {
@@ -102,7 +100,7 @@ export const READ_OPTION_NAMES = ['from', 'latest', 'onGap', 'ignoreGaps', 'onDe
 /** Throws if the arguments that an application has passed to `subscribe` have an unknown member. */
 export function checkSubscribeArguments(target: TopicSelection, options: SubscribeOptions): void {
   checkStartOptions(options)
-  const {onReady: _, known: __, ...documented} = options
+  const {onReady: _, ...documented} = options
   checkOptions('subscribe', documented, [...READ_OPTION_NAMES, 'signal'])
   if (typeof target === 'object' && 'match' in target) checkOptions('the selection', target, ['topics', 'match'])
 }
@@ -131,8 +129,7 @@ export function subscribe(
 
   /** Unread messages, and the gaps between them that the application doesn't handle. */
   let queue: (Message | Gap)[] = []
-  /** Since when the queue has been neither empty nor reduced to the newest messages. */
-  let queuedAt = 0
+  const skipOutdated = latest && latest.createSkipping(clock)
   /** The topics of which a message has arrived. It is unset once the subscription is ready. */
   let begun: Set<string> | undefined = new Set()
   /** The iterator waits on this to learn whether it may pass the gap at the front of the queue. */
@@ -153,15 +150,6 @@ export function subscribe(
   let isJoining = false
   const isBehind = (): boolean => queue.length > 0 || isJoining || !!endReason
   const cursor = (): Cursor | undefined => (isBehind() ? givenCursor : cursorOf(subscriber))
-
-  /** With `latest`, lets a slow loop skip to the newest message of each topic. The topics keep their turns. */
-  const skipOutdated = (): void => {
-    if (!latest) return
-    if (queue.length > 0 && clock.now() - queuedAt < LATE_MS) return
-
-    queuedAt = clock.now()
-    queue = [...new Map(queue.map((item) => ['topic' in item ? item.topic : item, item])).values()]
-  }
 
   let resolveReady!: () => void
   let rejectReady!: (error: ReplError) => void
@@ -188,7 +176,7 @@ export function subscribe(
       begun?.add(message.topic)
       if (!isBehind()) givenCursor = subscriber.cursor && cursorBefore(subscriber.cursor)
       isJoining = false
-      skipOutdated()
+      if (skipOutdated) queue = skipOutdated(queue)
 
       try {
         const whole = join(message)
@@ -254,7 +242,7 @@ export function subscribe(
     },
   }
 
-  const registered = latest ? forLatestValues(subscriber, options.known) : subscriber
+  const registered = latest ? latest.adapt(subscriber) : subscriber
 
   const close = (why: ReplError | true): void => {
     givenCursor = cursor()
@@ -297,7 +285,7 @@ export function subscribe(
   const iterator: AsyncIterator<Message, void> = {
     async next() {
       for (;;) {
-        skipOutdated()
+        if (skipOutdated) queue = skipOutdated(queue)
         const [first] = queue
         if (first && 'reason' in first) {
           await (gapCheck ??= checkGap(first))

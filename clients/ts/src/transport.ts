@@ -1,6 +1,5 @@
 import type {Context} from './context.js'
 import type {RefusedError, ReplError} from './error.js'
-import {createLatestStream} from './latest-stream.js'
 import {isEmpty} from './selection.js'
 import {createStart} from './start.js'
 import type {ConnectionState} from './state.js'
@@ -70,12 +69,14 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
     for (const streams of all()) streams.wake(isInterrupted)
   }
 
-  const shared = createStreams(context, changed, refused)
-  const sharedLatest = createLatestStream(context, changed, refused)
+  /** The streams that subscribers share, by the function that has created them. */
+  const shared = new Map<typeof createStreams, Streams>()
 
-  const streamsFor = ({isLatest}: Subscriber): Streams => {
-    if (isSeparate) return (isLatest ? createLatestStream : createStreams)(context, changed, refused)
-    return isLatest ? sharedLatest : shared
+  const streamsFor = (subscriber: Subscriber): Streams => {
+    const create = subscriber.createOwnStreams ?? createStreams
+    const streams = shared.get(create) ?? create(context, changed, refused)
+    if (!isSeparate) shared.set(create, streams)
+    return streams
   }
 
   const transport: Transport = {
@@ -99,7 +100,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
       if (!wasSubscribed || subscribers.size > 0) return
 
       // Close the streams at once, since a subscriber that is added in this tick may be the next user's.
-      shared.close()
+      for (const streams of shared.values()) streams.close()
       releaseToken()
       stopListening()
     },

@@ -2,7 +2,7 @@ import {expect, onTestFinished, test} from 'vitest'
 
 import {startSlowLink} from '../../../tests/browser/support/slow-link.js'
 import {systemClock} from '../src/clock.js'
-import {createClient, deleteTopic, history, listTopics, publishAll, refreshToken} from '../src/index.js'
+import {createClient, deleteTopic, history, latest, listTopics, publishAll, refreshToken} from '../src/index.js'
 import type {Client, SchemalessOptions, TopicSelection} from '../src/index.js'
 import {Random} from './chaos/random.js'
 import {currentTest, leaderOf, startNode, startNodes, until, untilEqual} from './support/cluster.js'
@@ -25,7 +25,7 @@ function watch(client: Client, topics: TopicSelection) {
       events.push(`${topic}=${value}`)
     },
     {
-      latest: true,
+      latest,
       onDeleted(topic) {
         delete values[topic]
         events.push(`-${topic}`)
@@ -47,7 +47,7 @@ test('subscriptions start with the newest values, share one stream, and leave th
     )
 
   const all: unknown[] = []
-  await client.subscribe('a:1', ({value}) => all.push(value), {from: 'earliest'}).ready
+  await client.subscribe('a:1', ({value}) => all.push(value), {from: 'earliest', latest: false}).ready
   const first = watch(client, {match: 'a:*'})
   await first.subscription.ready
   const second = watch(client, ['a:1', 'b'])
@@ -62,7 +62,9 @@ test('subscriptions start with the newest values, share one stream, and leave th
   await untilEqual('the second', () => second.events, ['a:1=2', 'b=2', 'a:1=3', 'a:1=4'])
   await untilEqual('the complete one', () => all, [1, 2, 3, 4])
   expect([client.state.kind, first.subscription.cursor]).toEqual(['live', undefined])
-  expect(() => client.subscribe('b', {latest: true, from: 'now'})).toThrow('leave out `from`')
+  expect(() => client.subscribe('b', {latest, from: 'now'})).toThrow('latest excludes from')
+  // @ts-expect-error The option takes only the import.
+  expect(() => client.subscribe('b', {latest: true})).toThrow('import `latest`')
 })
 
 test('a new token adds and removes topics, and a forbidden topic ends only its own subscription', async () => {
@@ -89,7 +91,7 @@ test('a slow loop skips to the newest value of each topic, and gets none of a de
   let waitedMs = 0
   const client = connect(node.url, {clock: {...systemClock, now: () => systemClock.now() + waitedMs}})
   let isDeleted = false
-  const stream = client.subscribe({match: '*'}, {latest: true, onDeleted: () => (isDeleted = true)})
+  const stream = client.subscribe({match: '*'}, {latest, onDeleted: () => (isDeleted = true)})
   await stream.ready
 
   await publishAll(

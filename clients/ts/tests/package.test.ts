@@ -12,13 +12,15 @@ import {INTERNAL_NAMES} from '../scripts/internal-names.js'
 import {createClient} from '../src/index.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
+import {folderWith} from './support/folder.js'
 
 const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
-const CORE_BYTES_MAX = 26_400
-const SHARED_BYTES_MAX = 3_420
+const CORE_BYTES_MAX = 24_000
+/** With the stream of the latest values, since a tab may have to open it for other tabs. */
+const SHARED_BYTES_MAX = 4_450
 const REACT_BYTES_MAX = 2_150
 /** With `useRows` and `useSubscription`, which only their users download. */
 const ALL_HOOKS_BYTES_MAX = 4_080
@@ -57,6 +59,34 @@ describe('the package', () => {
     expect(shared).toBeLessThanOrEqual(SHARED_BYTES_MAX)
     expect(react).toBeLessThanOrEqual(REACT_BYTES_MAX)
     expect(allHooks).toBeLessThanOrEqual(ALL_HOOKS_BYTES_MAX)
+  })
+
+  test.for([
+    ['a page', 'browser', [], ['/topics/a', '/topics/b']],
+    ["a page's worker", 'browser', ['worker'], ['/topics/a', '/topics/b']],
+    ['Node.js', 'node', [], ['/publishes']],
+    ['Cloudflare Workers', 'browser', ['workerd', 'worker', 'browser'], ['/publishes']],
+    ["Vercel's Edge Runtime", 'browser', ['edge-light'], ['/publishes']],
+  ] as const)('shares requests only in a backend: a bundle for %s', async ([, platform, conditions, expected]) => {
+    const stdin = {contents: `export {createClient} from '${name}'`, resolveDir: root}
+    const options = {bundle: true, format: 'esm', write: false} as const
+    const {outputFiles} = await build({...options, stdin, platform, conditions: [...conditions]})
+    const file = join(folderWith({'bundle.mjs': outputFiles[0]?.text ?? ''}), 'bundle.mjs')
+    const bundled = (await import(file)) as {createClient: typeof createClient}
+
+    const posts = new Set<string>()
+    const client = bundled.createClient({
+      url: (await startNode('--auto-create')).url,
+      fetch(url, init) {
+        if (init?.method === 'POST') posts.add(new URL(`${url}`).pathname)
+        return fetch(url, init)
+      },
+    })
+    onTestFinished(() => client.close())
+
+    const acknowledgements = await Promise.all(['a', 'b', 'a', 'b'].map((topic) => client.publish(topic, topic)))
+    expect(acknowledgements.map(({seq}) => seq)).toEqual([1, 1, 2, 2])
+    expect([...posts].sort()).toEqual(expected)
   })
 
   test('shortens only members that exist, and that nothing else calls by name', () => {

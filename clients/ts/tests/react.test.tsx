@@ -135,7 +135,8 @@ test('rendering on a server shows the initial values', () => {
 async function openOrders(): Promise<{
   client: Client
   publish: (id: number, version: number, state: string) => Promise<unknown>
-  open: (options?: object) => Promise<Page>
+  /** `options` may be source code. */
+  open: (options?: object | string) => Promise<Page>
 }> {
   const node = await startNode('--auto-create')
   const client = createClient({url: node.url})
@@ -145,7 +146,8 @@ async function openOrders(): Promise<{
     publish: (id, version, state) => client.publish(`orders:${id}`, {version, state}),
     async open(options) {
       const page = await openScript('tests/react/topics.tsx', 'start')
-      await page.evaluate(`start(${JSON.stringify(node.url)}, ${JSON.stringify(options)})`)
+      const source = typeof options === 'string' ? options : JSON.stringify(options)
+      await page.evaluate(`start(${JSON.stringify(node.url)}, ${source})`)
       return page
     },
   }
@@ -155,7 +157,7 @@ test.skipIf(noBrowser)('with `latest`, a component shows the newest values, and 
   const {client, publish, open} = await openOrders()
   await publish(1, 1, 'paid')
   await publish(1, 2, 'sent')
-  const page = await open({latest: true})
+  const page = await open('{latest}')
   await waitForItems(page, 'orders:1 sent')
 
   await publish(2, 1, 'paid')

@@ -27,7 +27,7 @@ declare global {
 }
 
 const PAGE = `<!doctype html><script type="module">
-  import {refreshToken} from '/dist/index.js'
+  import {latest, refreshToken} from '/dist/index.js'
   import {createSharedClient} from '/dist/shared/index.js'
   addEventListener('freeze', (event) => globalThis.isSilent && event.stopImmediatePropagation(), {capture: true})
   globalThis.start = (options, topics) => {
@@ -38,7 +38,7 @@ const PAGE = `<!doctype html><script type="module">
     globalThis.subscription = client.subscribe(topics, record, {onGap: (gap) => seen.gaps.push(gap)})
     return subscription.ready
   }
-  Object.assign(globalThis, {refreshToken})
+  Object.assign(globalThis, {latest, refreshToken})
   globalThis.isLoaded = true
 </script>`
 
@@ -96,7 +96,7 @@ describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a s
       const tab = await openTab(chromium, {url: node.url, ...mode}, [])
       await tab.evaluate(`globalThis.shown = []
         client.subscribe({match: '*'}, ({topic, value}) => shown.push(topic + value), {
-          latest: true,
+          latest,
           onDeleted: (topic) => shown.push('-' + topic),
         }).ready`)
       tabs.push(tab)

@@ -1,7 +1,7 @@
 import {RefusedError} from '../error.js'
 import type {Client, Cursor, Gap, StartPosition, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
 import {contextOf} from '../internals.js'
-import type {KnownValues} from '../latest-values.js'
+import type {KnownValues, Latest} from '../latest-values.js'
 import {report} from '../subscriber.js'
 import {createListeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
@@ -25,8 +25,8 @@ export interface MessageStore extends Store<View> {
   setOptions(options: SubscribeOptions): void
 }
 
-/** Where a hook starts. `latest` stands for the option of that name. */
-export type StoreStart = StartPosition | 'latest'
+/** Where a hook starts: at its option `from` or `latest`. */
+export type StoreStart = StartPosition | Latest
 
 /** With `waitsForReady`, past messages are only shown once all have arrived. */
 export function createMessageStore(
@@ -98,7 +98,7 @@ export function createMessageStore(
         changeMessages()
       },
       {
-        ...(from === 'latest' ? {latest: true, known} : {from: cursor ? {after: cursor} : from}),
+        ...(isLatest(from) ? {latest: continuing(from, known)} : {from: cursor ? {after: cursor} : from}),
         onGap(gap) {
           if (gap.reason === 'epoch') startOver()
           if (options.ignoreGaps) return
@@ -151,4 +151,13 @@ export function createMessageStore(
     serverSnapshot: () => first,
     hasData: () => view.isReady || known.size > 0 || !!(subscription?.cursor ?? cursor),
   }
+}
+
+/** Lets a subscription continue with the values that earlier ones have delivered. */
+function continuing(latest: Latest, known: KnownValues): Latest {
+  return {...latest, adapt: (subscriber) => latest.adapt(subscriber, known)}
+}
+
+function isLatest(from: StoreStart): from is Latest {
+  return 'kind' in Object(from)
 }

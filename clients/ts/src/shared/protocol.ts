@@ -18,7 +18,7 @@ export type ToHub =
       /** The topics and presence to receive. */
       readonly selection: Selection
       readonly from: StartPosition
-      readonly isLatest: boolean | undefined
+      readonly isLatest: boolean
       /** When the tab subscribed. */
       readonly call: RemoteCall | undefined
     }
@@ -80,7 +80,7 @@ export type SubscriptionEvent = readonly [
 export interface HubOptions {
   readonly hasToken: boolean
   /** Whether the tab's tokens come from a function. */
-  readonly isFetched: boolean
+  readonly hasTokenFunction: boolean
   /** Whether the tab's tokens come from `tokenFor`. */
   readonly hasTokenFor: boolean
   /** Whether a broker has ever answered the tab, or one of its former hubs. */

@@ -87,13 +87,13 @@ export function createHubTransport(
       mustRefresh = false
 
       // A subscription resumes from its cursor, if it has one.
-      for (const [at, {selection, from, isLatest, cursor, start}] of unsent) {
+      for (const [at, {selection, from, createOwnStreams, cursor, start}] of unsent) {
         const call = start && {
           calledAt: clock.now() + hubAheadMs - start.ageMs(),
           acknowledged: start.newest?.id,
           createdAt: start.newest?.createdAt,
         }
-        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, isLatest, call})
+        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, isLatest: !!createOwnStreams, call})
       }
       unsent.clear()
     }
@@ -193,7 +193,7 @@ export function createHubTransport(
     const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} = options
     const sent: HubOptions = {
       hasToken: tokens.isFetched || options.token !== undefined,
-      isFetched: tokens.isFetched,
+      hasTokenFunction: tokens.isFetched,
       hasTokenFor: !!needs,
       hasMetBroker: states.hasMetBroker,
       as: options.as,
