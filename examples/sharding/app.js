@@ -33,13 +33,13 @@ export function createApp(demo) {
   }
 
   async function respond(request, response) {
-    const {method, url} = request
-    const file = FILES.get(url === '/' ? '/index.html' : url)
+    const {pathname: path} = new URL(request.url, 'http://localhost')
+    const file = FILES.get(path === '/' ? '/index.html' : path)
     response.setHeader('Cache-Control', 'no-store')
     response.setHeader('Content-Type', file ? TYPES[extname(file.pathname)] : 'application/json')
     if (file) return createReadStream(file).pipe(response)
-    if (method === 'POST' && actions[url]) await actions[url](await readJson(request))
-    else if (url !== '/chat') response.statusCode = 404
+    if (request.method === 'POST' && actions[path]) await actions[path](await readJson(request))
+    else if (path !== '/chat') response.statusCode = 404
     response.end(JSON.stringify({clusterList: demo.client.clusterList, channels: CHANNELS}))
   }
 

@@ -14,7 +14,7 @@ import {assertAccessible} from './support/axe.js'
 import {freePorts, REPL_BINARY} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, hold, skip} from './support/page.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 /** Nothing expires unless a test says so. */
 const RETENTION = {maxMessages: 1_000_000, maxAgeSeconds: 86_400}
@@ -149,6 +149,32 @@ test('a cluster can be added before the page knows the others', {skip}, async (t
   await page.click('#add')
   release()
   await page.locator('#cluster-3').waitFor()
+})
+
+test('a message that no cluster has stored stays in its channel, marked, and arrives once', {skip}, async (t) => {
+  const {demo, url} = await start(t)
+  const page = await browse(t, `${url}?from=a-link`)
+  const [topic] = CHANNELS
+  const channel = page.locator(`[id='${topic}']`)
+  for (let n = 0; n < 12; n++) await demo.client.publish(topic, {name: 'Ada', text: `Line ${n}`})
+  await channel.getByText('Line 11').waitFor()
+  await channel.locator('.scroller').press('Home')
+  await until('older lines to be reached', () => channel.locator('.scroller').evaluate(({scrollTop}) => scrollTop < 0))
+
+  const publishes = ({pathname}) => pathname.startsWith('/topics/')
+  await page.route(publishes, (route) => route.fulfill({status: 400, headers: {'Access-Control-Allow-Origin': '*'}}))
+  await channel.locator('input').fill('Mine')
+  await channel.locator('input').press('Enter')
+  const mine = () => page.locator('section li', {hasText: 'Mine'}).allTextContents()
+  await untilEqual('the mark', mine, ['Not sentMineSend again'])
+
+  await page.unroute(publishes)
+  const release = await hold(page, publishes)
+  await channel.getByText('Send again').click()
+  await untilEqual('the second attempt', mine, ['Sending…Mine'])
+  release()
+  await channel.getByText('YouMine').waitFor()
+  assert.equal((await mine()).length, 1)
 })
 
 // The operator is the program that changes the list of clusters.

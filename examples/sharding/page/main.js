@@ -1,4 +1,4 @@
-import {MultiClusterClient} from '/sharding.js'
+import {MultiClusterClient, newId} from '/sharding.js'
 
 const RENDER_EVERY_MS = 250
 
@@ -29,23 +29,48 @@ function setBadge(badge, cluster = '') {
   badge.dataset.colour = cluster % 5
 }
 
-/** Inserts a message sorted by id, since messages from several clusters arrive out of order. */
 function show({topic, value, headers, createdAt}, cluster) {
   // The message may come from a program that knows nothing of this page.
   const {name = '', text = JSON.stringify(value)} = Object(value)
   const {id = createdAt} = headers
-  const line = document.createElement('li')
   const badge = document.createElement('b')
-  const author = document.createElement('i')
   badge.className = 'badge'
   setBadge(badge, cluster)
-  author.textContent = name
-  line.dataset.id = id
-  line.append(badge, author, text)
+  addLine(topic, id, name, text).prepend(badge)
+  const lines = document.getElementById(topic).querySelectorAll('li:not(.unsent)')
+  if (lines.length > LINES_MAX) lines[0].remove()
+}
+
+/** Shows the user's message, marked, until it comes back from a cluster. Its id makes it safe to send again. */
+async function send(topic, text, id = newId()) {
+  const line = addLine(topic, id, 'Sending…', text)
+  line.className = 'unsent'
+  line.scrollIntoView({block: 'nearest'})
+  try {
+    await client.publish(topic, {name: 'You', text}, id)
+  } catch ({message}) {
+    const again = document.createElement('button')
+    again.textContent = 'Send again'
+    again.addEventListener('click', () => send(topic, text, id))
+    line.querySelector('i').textContent = 'Not sent'
+    line.title = message
+    line.append(again)
+  }
+}
+
+/** Inserts a line sorted by id, since messages from several clusters arrive out of order. It replaces its unsent copy. */
+function addLine(topic, id, label, text) {
   const list = document.getElementById(topic).querySelector('ol')
+  list.querySelector(`.unsent[data-id="${CSS.escape(id)}"]`)?.remove()
+
+  const line = document.createElement('li')
+  const author = document.createElement('i')
+  author.textContent = label
+  line.dataset.id = id
+  line.append(author, text)
   const next = [...list.children].findLast((other) => other.dataset.id < id)?.nextSibling
   list.insertBefore(line, next === undefined ? list.firstChild : next)
-  if (list.childElementCount > LINES_MAX) list.firstChild.remove()
+  return line
 }
 
 function addChannel(topic) {
@@ -58,9 +83,8 @@ function addChannel(topic) {
   text.ariaLabel = text.placeholder
   section.querySelector('form').addEventListener('submit', (event) => {
     event.preventDefault()
-    const value = {name: 'You', text: text.value}
+    send(topic, text.value)
     text.value = ''
-    attempt(() => client.publish(topic, value))
   })
   document.getElementById('channels').append(section)
 }
@@ -97,6 +121,8 @@ function render() {
 }
 
 document.getElementById('add').addEventListener('click', () => attempt(() => callApi('/add', {})))
+// The browser asks before the user leaves a message unsent.
+addEventListener('beforeunload', (event) => document.querySelector('.unsent') && event.preventDefault())
 const {clusterList, channels} = await callApi('/chat')
 // Checks once a second whether a cluster is back.
 const client = new MultiClusterClient(clusterList, {backoffMaxMs: 1_000})
