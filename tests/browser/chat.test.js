@@ -5,13 +5,15 @@ import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import test from 'node:test'
 
+import {createClient, createTopic, getTopic, publishAll} from '../../clients/ts/dist/index.js'
 import {Accounts} from '../../examples/chat/server/accounts.js'
 import {createApp} from '../../examples/chat/server/app.js'
 import {Broker as BrokerClient} from '../../examples/chat/server/broker.js'
+import {assertAccessible} from './support/axe.js'
 import {Broker} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, hold, skip as noBrowser} from './support/page.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 const skip = noBrowser || process.env.NO_CHAT || false
 const {Tokens} = skip ? {} : await import('../../examples/chat/server/tokens.js')
@@ -19,9 +21,14 @@ const {Tokens} = skip ? {} : await import('../../examples/chat/server/tokens.js'
 const SECRET = '0123456789abcdef'.repeat(4)
 const PASSWORD = 'correct horse'
 
-/** The chat's server, with a cluster of three nodes. */
+const PHONE = {width: 320, height: 568}
+
+/** Where the page publishes private messages. */
+const PRIVATE = ({pathname}) => pathname === '/messages'
+
+/** The chat's server, with a cluster. */
 class Chat {
-  static async start(t, ...more) {
+  static async start(t, {nodes = 3, more = []} = {}) {
     const chat = new Chat()
     const directory = mkdtempSync(join(tmpdir(), 'repl-chat-'))
     t.after(() => rmSync(directory, {recursive: true}))
@@ -33,19 +40,23 @@ class Chat {
     const first = await Broker.start(t, '--bootstrap', ...args)
     chat.nodes = [first]
     chat.add = async () => chat.nodes.push(await Broker.start(t, '--join', first.peer, ...args))
-    for (let n = 0; n < 2; n++) await chat.add()
+    for (let n = 1; n < nodes; n++) await chat.add()
     const tokens = new Tokens(SECRET)
     const headers = {Authorization: `Bearer ${await tokens.forBroker({subject: 'test', admin: true})}`}
     chat.cluster = async (node = first) => (await fetch(`${node.url}/cluster`, {headers})).json()
-    await chat.waitForVoters(3)
+    await chat.waitForVoters(nodes)
 
     const brokers = chat.nodes.map(({url}) => url)
     const broker = new BrokerClient(brokers, tokens)
     const server = createApp({accounts: new Accounts(join(directory, 'accounts.json')), tokens, broker, brokers})
+    const token = () => tokens.forBroker({subject: 'Eve', service: true, publish: '**', subscribe: '**', manage: '**'})
+    chat.client = createClient({url: brokers, token})
+    chat.createRoom = (room) => broker.createRoom(room)
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     t.after(() => {
       broker.close()
+      chat.client.close()
       server.closeAllConnections()
       server.close()
     })
@@ -66,10 +77,9 @@ class Chat {
   async signUp(t, name, prepare = () => {}) {
     const page = await browse(t, this.url)
     await prepare(page)
-    await page.fill('[name=name]', name)
-    await page.fill('[name=password]', PASSWORD)
-    await page.click('button[value=sign-up]')
-    return new User(page, name)
+    const user = new User(page, name)
+    await user.enter('sign-up')
+    return user
   }
 }
 
@@ -77,6 +87,37 @@ class User {
   constructor(page, name) {
     this.page = page
     this.name = name
+  }
+
+  async enter(how) {
+    await this.page.fill('[name=name]', this.name)
+    await this.page.fill('[name=password]', PASSWORD)
+    await this.page.click(`button[value=${how}]`)
+    await this.page.locator('#say').waitFor()
+  }
+
+  async newTab() {
+    const page = await this.page.context().newPage()
+    await page.goto(this.page.url())
+    return new User(page, this.name)
+  }
+
+  /** Makes a proxy reject the tab's private messages, which fails them at once. */
+  blockPrivateMessages() {
+    return this.page.route(PRIVATE, (route) => route.fulfill({status: 400, headers: {'Access-Control-Allow-Origin': '*'}}))
+  }
+
+  hasUnsent(...expected) {
+    return untilEqual('unsent messages', () => this.page.locator('#lines .is-failed .text').allTextContents(), expected)
+  }
+
+  /** Waits until a line is in the visible part of the conversation. */
+  sees(text) {
+    const isInView = (line) => {
+      const [box, view] = [line, document.getElementById('scroller')].map((each) => each.getBoundingClientRect())
+      return box.top >= view.top && box.bottom <= view.bottom
+    }
+    return until(`${text} to be in view`, () => this.page.getByText(text, {exact: true}).evaluate(isInView))
   }
 
   async open(conversation) {
@@ -89,7 +130,7 @@ class User {
   }
 
   lines() {
-    return this.page.locator('#lines .text').allTextContents()
+    return this.page.locator('#lines li:not(.is-pending) .text').allTextContents()
   }
 
   async receives(...expected) {
@@ -124,7 +165,7 @@ class User {
 const same = (one, other) => JSON.stringify(one) === JSON.stringify(other)
 
 test('two people talk in a room and in private, and still have everything after a reload', {skip}, async (t) => {
-  const chat = await Chat.start(t, '--presence-grace', '2s')
+  const chat = await Chat.start(t, {more: ['--presence-grace', '2s']})
   const ada = await chat.signUp(t, 'Ada')
   await ada.seesMembers('Ada')
   const bob = await chat.signUp(t, 'Bob')
@@ -271,7 +312,7 @@ test("several tabs share a stream, and no user can write in another's name", {sk
   for (const page of [ada.page, ...tabs]) await new User(page, 'Ada').receives('To all tabs')
 
   const statuses = await ada.page.evaluate(async (broker) => {
-    const {token} = await (await fetch('/token')).json()
+    const {token} = await (await fetch('/token?user=Ada')).json()
     const post = (url, body, headers) =>
       fetch(url, {
         method: 'POST',
@@ -320,6 +361,178 @@ test('the chat fits a phone, and shows the cluster', {skip}, async (t) => {
   await until('a leader', async () => /leader/.test(await ada.page.textContent('#nodes')))
   await ada.page.click('#info button')
   await ada.page.locator('#info').waitFor({state: 'hidden'})
+})
+
+test('a message that is not sent stays in its conversation, and is stored once when two tabs send it again', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const [bob, ada] = [await chat.signUp(t, 'Bob'), await chat.signUp(t, 'Ada')]
+  await ada.blockPrivateMessages()
+  await ada.open('@Bob')
+  for (const text of ['One', 'Two', 'Never mind']) await ada.say(text)
+  await ada.hasUnsent('One', 'Two', 'Never mind')
+  await assertAccessible(ada.page, 'unsent messages')
+  await ada.page.getByText('Discard').last().click()
+  await ada.page.fill('#say', 'A private draft')
+
+  await ada.open('room:lobby')
+  assert.equal(await ada.page.inputValue('#say'), '')
+  assert.equal(await ada.page.textContent('#lines'), '')
+  await ada.page.locator('[data-conversation="@Bob"] [title="not sent"]').waitFor()
+  await ada.open('@Bob')
+  assert.equal(await ada.page.inputValue('#say'), 'A private draft')
+
+  const tab = await ada.newTab()
+  await tab.hasUnsent('One', 'Two')
+  const release = await hold(tab.page, PRIVATE)
+  await tab.page.getByText('Send again').first().click()
+  await ada.page.unroute(PRIVATE)
+  await ada.page.getByText('Send again').first().click()
+  await ada.receives('One')
+  release()
+  // A client publishes in order, so this follows the tab's held message.
+  await tab.page.getByText('Send again').click()
+  await bob.open('@Ada')
+  for (const user of [ada, tab, bob]) await user.receives('One', 'Two')
+  await ada.hasUnsent()
+  assert.equal((await getTopic(chat.client, 'inbox:Bob')).messages, 2)
+
+  // As after the broker has forgotten the idempotency key.
+  const values = [{id: 'late', text: 'Late'}, {id: 'late', text: 'Late'}, {text: 'End'}]
+  await publishAll(chat.client, values.map((value) => ({topic: 'inbox:Bob', value})))
+  await bob.open('@Eve')
+  await bob.receives('Late', 'End')
+})
+
+test("signing out on a phone ends every tab and its token, but not the user's other browser", {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const ada = await chat.signUp(t, 'Ada')
+  const laptop = new User(await browse(t, chat.url), 'Ada')
+  await laptop.enter('sign-in')
+  const tab = await ada.newTab()
+  // Only the broker can end this tab.
+  await ada.page.context().addInitScript(() => (BroadcastChannel.prototype.addEventListener = () => {}))
+  const deaf = await ada.newTab()
+  await deaf.connection()
+  const fetchToken = (user) => ada.page.evaluate(async (user) => (await fetch(`/token?user=${user}`)).json(), user)
+  assert.deepEqual(await fetchToken('Bob'), {error: 'Another user has signed in.'})
+  const headers = {Authorization: `Bearer ${(await fetchToken('Ada')).token}`}
+  const readInbox = async () => (await fetch(`${chat.nodes[0].url}/topics/inbox:Ada/messages`, {headers})).status
+  assert.equal(await readInbox(), 200)
+
+  await ada.page.setViewportSize(PHONE)
+  await ada.page.click('#sign-out')
+  for (const {page} of [ada, tab, deaf]) await page.locator('#login').waitFor()
+  await untilEqual('the token to be revoked', readInbox, 401)
+  await laptop.say('Still here')
+  await laptop.receives('Still here')
+})
+
+test('without the broker, the page claims nothing, keeps a message, and can sign out in every tab', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const [, ada] = [await chat.signUp(t, 'Bob'), await chat.signUp(t, 'Ada')]
+  await ada.page.locator('.dot.is-online').waitFor()
+  await ada.page.click('#show-info')
+  await ada.page.locator('#nodes tr').waitFor()
+
+  await chat.nodes[0].kill()
+  await ada.page.getByText('The cluster can’t be reached.').waitFor()
+  await ada.page.click('#info button')
+  await ada.page.getByText('offline, reconnecting').waitFor()
+  assert.equal(await ada.page.locator('.dot:visible, #members:visible').count(), 0)
+  await ada.say('Anybody?')
+  await ada.page.getByText('Sending…').waitFor()
+  await ada.page.reload()
+  await ada.hasUnsent('Anybody?')
+
+  const tab = await ada.newTab()
+  await tab.hasUnsent('Anybody?')
+  const questions = []
+  ada.page.on('dialog', (dialog) => questions.push(dialog.message()) && dialog.accept())
+  await ada.page.click('#sign-out')
+  for (const {page} of [ada, tab]) await page.locator('#login').waitFor()
+  assert.match(questions.join(), /not sent/)
+  assert.deepEqual(await tab.page.evaluate(() => Object.keys(localStorage)), [])
+})
+
+test('a long room opens at its newest line, follows unless scrolled up, and reaches its first line', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const texts = Array.from({length: 120}, (_, n) => `Line ${n + 1}`)
+  const publish = (...texts) => publishAll(chat.client, texts.map((text) => ({topic: 'room:lobby', value: {text}})))
+  await publish(...texts)
+  const ada = await chat.signUp(t, 'Ada')
+  await ada.sees('Line 120')
+  await publish('New', 'Newer', 'Newest')
+  await ada.sees('Newest')
+
+  for (const [oldest, older] of [['Line 71', 'Line 21'], ['Line 21', 'Line 1']]) {
+    await ada.page.locator('#older').click()
+    await ada.page.getByText(older, {exact: true}).waitFor()
+    await ada.sees(oldest)
+  }
+  await ada.page.locator('#older').waitFor({state: 'hidden'})
+  const position = () => ada.page.getByText('Line 21').boundingBox()
+  const before = await position()
+  await publish('Unseen')
+  await ada.receives(...texts, 'New', 'Newer', 'Newest', 'Unseen')
+  assert.ok(Math.abs((await position()).y - before.y) < 2)
+
+  await ada.say('Mine')
+  await ada.sees('Mine')
+})
+
+test('missing messages are reported in their own room', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  await createTopic(chat.client, 'room:short', {maxMessages: 1})
+  await chat.client.publish('room:short', {text: 'Seen'})
+  // Without a worker, the tab itself requests the stream, where it can be held.
+  const ada = await chat.signUp(t, 'Ada', (page) => page.addInitScript(() => delete window.SharedWorker))
+  await ada.open('room:short')
+  await ada.receives('Seen')
+
+  const release = await hold(ada.page, ({pathname}) => pathname === '/sse')
+  await chat.nodes[0].kill()
+  await chat.nodes[0].run()
+  for (const text of ['Gone', 'Kept']) await chat.client.publish('room:short', {text})
+  release()
+  await ada.page.getByText('Some messages are missing here').waitFor()
+  await ada.open('room:lobby')
+  assert.equal(await ada.page.textContent('#lines'), '')
+})
+
+test('a private message that came while the user was away is unread until they open it, in any tab', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const ada = await chat.signUp(t, 'Ada')
+  await ada.page.goto('about:blank')
+  const publish = (text) => chat.client.publish('inbox:Ada', {text})
+  for (const text of ['One', 'Two']) await publish(text)
+  await ada.page.clock.setSystemTime(Date.now() + 60_000)
+  await ada.page.goto(chat.url)
+  const unread = () => ada.page.locator('[data-conversation="@Eve"] .count').allTextContents()
+  await untilEqual('two unread messages', unread, ['2'])
+
+  const tab = await ada.newTab()
+  await tab.open('@Eve')
+  await untilEqual('the other tab to notice', unread, [])
+  await tab.page.close()
+  await publish('Three')
+  await ada.page.reload()
+  await untilEqual('only the new one to be unread', unread, ['1'])
+})
+
+test('the address opens only a room or a person that exists', {skip}, async (t) => {
+  const chat = await Chat.start(t, {nodes: 1})
+  const ada = await chat.signUp(t, 'Ada')
+  await chat.createRoom('garden')
+  await ada.page.goto(`${chat.url}#room:garden`)
+  await untilEqual('the garden', () => ada.page.textContent('#title'), 'garden')
+
+  for (const [n, unknown] of ['@Nobody', 'room:nowhere', '100%'].entries()) {
+    // The query makes this a new page.
+    await ada.page.goto(`${chat.url}?${n}#${unknown}`)
+    await ada.page.getByText(`“${unknown}” was not found`).waitFor()
+    assert.equal(await ada.page.textContent('#title'), 'lobby')
+    assert.doesNotMatch(await ada.page.textContent('#sidebar'), /Nobody|nowhere/)
+  }
 })
 
 test('the chat accepts only its own sessions, until they expire', {skip}, async () => {

@@ -1,42 +1,49 @@
-import {listTopics, publishAll} from '/client/index.js'
+import {history as readHistory, listTopics, publishAll} from '/client/index.js'
 import {createSharedClient} from '/client/shared/index.js'
 import {Conversations} from './conversations.js'
-import {byId, callApi, element, updateList} from './dom.js'
+import {byId, callApi, element, showNotice, updateList} from './dom.js'
 import {showInfo} from './info.js'
+import {renderLine, renderPending} from './lines.js'
+import {Outbox} from './outbox.js'
 
-/** Messages of each room to load. */
+/** Messages of a room to load at a time. */
 const HISTORY = 50
 
 /** How often the page reports that the user is typing. */
 const TYPING_EVERY_MS = 2_000
 
-/** How long a message is retried before its author is told. */
+/** How long a message is retried before it is marked as not sent. */
 const RETRY = {patienceMs: 30_000}
 
 const ROOM = 'room:'
+const LOBBY = `${ROOM}lobby`
 
 /** Runs the chat, over one stream that all tabs of this user share. */
-export async function startChat(me, brokers) {
-  const token = async () => (await callApi('GET', '/token')).token
-  const client = createSharedClient({url: brokers, name: `chat of ${me}`, token})
-  const conversations = new Conversations((changed) => render(changed))
-  const rooms = new Set()
-  const online = new Map()
-  let people = []
+export function startChat(me, brokers) {
+  const client = createSharedClient({url: brokers, name: `chat of ${me}`, token: () => fetchToken(me)})
+  const conversations = new Conversations(me, scheduleRender)
+  const outbox = new Outbox(me, publish, scheduleRender)
+  const rooms = new Set([LOBBY])
+  /** Whether each of the other users is online, or `undefined` until the broker says. */
+  const people = new Map()
+  const drafts = new Map()
   let current
-  /** Membership of the current room, and its members. */
-  let presence
+  /** Ends the membership of the current room. */
+  let visit
+  let frame
   let typingSentAt = 0
 
+  const onError = ({message}) => showNotice(`Messages no longer arrive (${message}). Reload the page.`)
   client.onState(renderConnection)
   client.subscribe({match: `${ROOM}*`}, (message) => receive(message.topic, message), {
     from: {last: HISTORY},
-    onGap: (gap) => addMissedNotice(`${ROOM}lobby`, gap),
+    onGap: addGapNotices,
+    onError,
   })
   client.subscribe(
     `inbox:${me}`,
     (message) => receive(`@${senderOf(message) === me ? message.value?.to : senderOf(message)}`, message),
-    {from: 'earliest'},
+    {from: 'earliest', onError},
   )
   client.subscribe({match: 'typing:*'}, (message) => {
     const from = senderOf(message)
@@ -46,123 +53,135 @@ export async function startChat(me, brokers) {
   }, {ignoreGaps: true})
 
   function receive(conversation, message) {
-    const {id, value, createdAt: at} = message
-    const [from, text] = [senderOf(message), value?.text]
-    // A user can publish any value.
-    if (!from || typeof text !== 'string') return
     // The user or room may be newer than this page.
-    if (conversation.startsWith('@')) addPeople([conversation.slice(1)])
-    else rooms.add(conversation)
-    const isNew = from !== me && (conversation !== current || document.hidden) && Date.now() - Date.parse(at) < 10_000
-    conversations.add(conversation, {id, from, text, at}, isNew)
+    if (isRoom(conversation)) rooms.add(conversation)
+    else if (senderOf(message)) addPeople([senderOf(message)])
+    // Also if the publish has failed: only its acknowledgement may have been lost.
+    if (senderOf(message) === me) outbox.remove(message.value?.id)
+    conversations.add(conversation, lineOf(message))
+
+    const isReadingOlder = conversation === current && byId('scroller').scrollTop < 0
+    if (isRoom(conversation) && !isReadingOlder) conversations.trim(conversation)
   }
 
-  /** A private message goes to both inboxes or to neither, so that both users have it after a reload. */
-  function send(conversation, text) {
-    if (conversation.startsWith(ROOM)) return client.publish(conversation, {text}, RETRY)
-    const to = conversation.slice(1)
-    const copies = [...new Set([to, me])].map((user) => ({topic: `inbox:${user}`, value: {to, text}}))
-    return publishAll(client, copies, RETRY)
+  /** The id is the idempotency key, so a message that is sent again is stored once. */
+  function publish({id, conversation, text}) {
+    if (isRoom(conversation)) return client.publish(conversation, {id, text}, {...RETRY, key: id})
+    // A private message goes to both inboxes or to neither, so that both users have it after a reload.
+    const to = titleOf(conversation)
+    return publishAll(client, [to, me].map((user) => ({topic: `inbox:${user}`, value: {id, to, text}, key: id})), RETRY)
   }
 
-  function addMissedNotice(conversation, {reason, requested}) {
-    conversations.add(conversation, {id: `gap ${requested}`, missedNotice: `Some messages are missing here (${reason}).`})
+  function addGapNotices({reason, requested, topics}) {
+    const notice = {id: `gap ${requested}`, text: `Some messages are missing here (${reason}).`}
+    for (const room of topics.length > 0 ? topics : rooms) conversations.add(room, notice)
+  }
+
+  async function loadOlder(room) {
+    const oldest = conversations.oldest(room)
+    const lines = []
+    for await (const message of readHistory(client, room, {before: oldest.cursor, reverse: true, pageSize: HISTORY})) {
+      if (lines.unshift(lineOf(message)) === HISTORY) break
+    }
+    // A second click has loaded them, or the room was trimmed.
+    if (conversations.oldest(room) !== oldest) return
+    // Anything older has expired.
+    if (lines.length < HISTORY) (lines[0] ?? oldest).isFirst = true
+    conversations.prepend(room, lines)
+  }
+
+  async function loadRooms() {
+    for await (const {name} of listTopics(client, {prefix: ROOM, patienceMs: Infinity})) rooms.add(name)
+    scheduleRender()
+  }
+
+  async function loadPeople() {
+    addPeople((await callApi('GET', '/people')).people)
   }
 
   /** Adds new users to the list, and watches their status. */
   function addPeople(users) {
-    const added = users.filter((user) => user !== me && !people.includes(user))
+    const added = users.filter((user) => user !== me && !people.has(user))
     if (added.length === 0) return
-    people = [...people, ...added].sort()
-    renderPeople()
-    client.status(added, ({user, online: isOnline}) => {
-      online.set(user, isOnline)
-      renderPeople()
+    for (const user of added) people.set(user, undefined)
+    scheduleRender()
+    client.status(added, ({user, online}) => {
+      people.set(user, online)
+      scheduleRender()
     })
+  }
+
+  /** Loads the rooms and people, and opens the conversation in the address as soon as it is known to exist. */
+  async function openAddress() {
+    const {hash} = location
+    // Unlike `decodeURIComponent`, this accepts a stray `%`.
+    const wanted = new URLSearchParams(`to=${hash.slice(1)}`).get('to') || LOBBY
+    const exists = () => rooms.has(wanted) || (wanted.startsWith('@') && people.has(titleOf(wanted)))
+    const [roomsLoaded, peopleLoaded] = [loadRooms(), loadPeople()].map((loading) => loading.catch(showError))
+    if (!exists()) await (isRoom(wanted) ? roomsLoaded : peopleLoaded)
+
+    // The user has opened another conversation meanwhile.
+    if (location.hash !== hash) return
+    if (exists()) return open(wanted)
+    open(LOBBY)
+    showNotice(`“${wanted}” was not found, so this is the lobby.`)
   }
 
   /** Opens a conversation. Subscribing to a room by name makes the user a member until another is opened. */
   function open(conversation) {
+    drafts.set(current, byId('say').value)
+    byId('say').value = drafts.get(conversation) ?? ''
     current = conversation
-    presence?.close()
-    presence = undefined
-    if (conversation.startsWith(ROOM)) {
-      rooms.add(conversation)
-      const membership = client.subscribe(conversation, () => {})
-      const members = client.presence(conversation, {onChange: renderMembers})
-      presence = {
-        close() {
-          membership.unsubscribe()
-          members.unsubscribe()
-        },
-      }
+
+    visit?.abort()
+    visit = new AbortController()
+    if (isRoom(conversation)) {
+      client.subscribe(conversation, () => {}, {signal: visit.signal})
+      client.presence(conversation, {onChange: renderMembers, signal: visit.signal})
     }
+
     history.replaceState(null, '', `#${encodeURIComponent(conversation)}`)
+    showNotice('')
     byId('sidebar').classList.remove('is-open')
     byId('menu').setAttribute('aria-expanded', 'false')
     byId('title').textContent = titleOf(conversation)
-    byId('roster').hidden = !conversation.startsWith(ROOM)
-    byId('lines').replaceChildren()
-    render(conversation)
+    byId('roster').hidden = !isRoom(conversation)
+    byId('members').replaceChildren()
+    byId('say-form').hidden = false
+    render()
+    scrollToNewest()
     byId('say').focus()
   }
 
-  function render(changed) {
-    renderSidebar()
-    if (changed !== current) return
-    conversations.markRead(current)
-    renderLines()
+  /** Renders once for many changes. A hidden tab gets no frames, so it marks nothing as read. */
+  function scheduleRender() {
+    cancelAnimationFrame(frame)
+    frame = requestAnimationFrame(render)
+  }
+
+  function render() {
+    if (!document.hidden) conversations.markRead(current)
+    updateList(byId('rooms'), [...rooms].sort().map((room) => entry(room)))
+    updateList(byId('people'), [...people.keys()].sort().map((user) => entry(`@${user}`, dot(people.get(user)))))
+    if (!current) return
+
+    const oldest = conversations.oldest(current)
+    byId('older').hidden = !isRoom(current) || !oldest?.cursor || oldest.isFirst
+    updateList(byId('lines'), [
+      ...conversations.lines(current).map((line) => renderLine(line, me)),
+      ...outbox.messages(current).map((message) => renderPending(message, outbox)),
+    ])
     const typing = conversations.typing(current)
     byId('typing').textContent = typing.length ? `${typing.join(', ')} ${typing.length > 1 ? 'are' : 'is'} typing…` : ''
   }
 
-  function renderLines() {
-    const list = byId('lines')
-    const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 80
-    const shown = new Set([...list.children].map((line) => line.dataset.id))
-    for (const line of conversations.lines(current)) if (!shown.has(line.id)) list.append(renderLine(line))
-    if (isAtEnd) list.scrollTop = list.scrollHeight
-  }
-
-  function renderLine({id, from, text, at, missedNotice}) {
-    if (missedNotice) return element('li', {className: 'is-gap', textContent: missedNotice, attributes: {'data-id': id}})
-    const time = new Date(at).toLocaleTimeString([], {hour: '2-digit', minute: '2-digit'})
-    const by = element('span', {className: 'by', textContent: `${from === me ? 'You' : from} · ${time}`})
-    const className = from === me ? 'is-own' : ''
-    return element(
-      'li',
-      {className, attributes: {'data-id': id}},
-      by,
-      element('span', {className: 'text', textContent: text}),
-    )
-  }
-
-  function renderSidebar() {
-    const shown = [...rooms].sort().map((room) => entry(room, titleOf(room)))
-    updateList(byId('rooms'), shown)
-    renderPeople()
-  }
-
-  function renderPeople() {
-    const shown = people.map((user) => {
-      const isOnline = online.get(user)
-      const state = isOnline ? 'online' : 'away'
-      const dot = element('span', {
-        className: isOnline ? 'dot is-online' : 'dot',
-        title: state,
-        attributes: {role: 'img', 'aria-label': state},
-      })
-      return entry(`@${user}`, user, dot)
-    })
-    updateList(byId('people'), shown)
-  }
-
-  function entry(conversation, title, ...marks) {
-    const unread = conversation === current ? 0 : conversations.unread(conversation)
-    const count = unread ? [element('span', {className: 'count', textContent: unread, title: 'unread'})] : []
+  function entry(conversation, ...marks) {
     const attributes = {'aria-current': String(conversation === current), 'data-conversation': conversation}
-    const button = element('button', {attributes}, ...marks, title, ...count)
-    button.addEventListener('click', () => open(conversation))
+    const button = element('button', {attributes, onclick: () => open(conversation)}, ...marks, titleOf(conversation))
+    const unread = conversations.unread(conversation)
+    if (unread > 0) button.append(element('span', {className: 'count', textContent: unread, title: 'unread'}))
+    const hasFailed = outbox.messages(conversation).some(({state}) => state === 'failed')
+    if (hasFailed) button.append(element('span', {className: 'count is-failed', textContent: '!', title: 'not sent'}))
     return element('li', {}, button)
   }
 
@@ -173,36 +192,18 @@ export async function startChat(me, brokers) {
     updateList(byId('members'), shown)
   }
 
-  function renderConnection(state) {
-    const texts = {
-      live: `connected to ${state.url}`,
-      'catching-up': `connected to ${state.url}, catching up`,
-      offline: 'offline, reconnecting',
-      denied: 'not allowed; sign in again',
-    }
-    byId('connection').textContent = texts[state.kind] ?? 'connecting'
-    byId('connection').dataset.state = state.kind
-  }
-
-  byId('say-form').addEventListener('submit', async (event) => {
+  byId('say-form').addEventListener('submit', (event) => {
     event.preventDefault()
-    const input = byId('say')
-    const text = input.value.trim()
+    const text = byId('say').value.trim()
     if (!text) return
-    input.value = ''
+    outbox.add(current, text)
+    byId('say').value = ''
     typingSentAt = 0
-    try {
-      await send(current, text)
-    } catch (error) {
-      input.value ||= text
-      input.setCustomValidity(error.message)
-      input.reportValidity()
-      input.addEventListener('input', () => input.setCustomValidity(''), {once: true})
-    }
+    scrollToNewest()
   })
 
   byId('say').addEventListener('input', () => {
-    if (!current.startsWith(ROOM) || Date.now() - typingSentAt < TYPING_EVERY_MS) return
+    if (!isRoom(current) || Date.now() - typingSentAt < TYPING_EVERY_MS) return
     typingSentAt = Date.now()
     client.publish(`typing:${titleOf(current)}`, null, {latest: true}).catch(() => {})
   })
@@ -214,11 +215,10 @@ export async function startChat(me, brokers) {
     try {
       await callApi('POST', '/rooms', {room})
       input.value = ''
+      rooms.add(ROOM + room)
       open(ROOM + room)
     } catch (error) {
-      input.setCustomValidity(error.message)
-      input.reportValidity()
-      input.addEventListener('input', () => input.setCustomValidity(''), {once: true})
+      showError(error)
     }
   })
 
@@ -227,13 +227,57 @@ export async function startChat(me, brokers) {
     byId('menu').setAttribute('aria-expanded', String(isOpen))
   })
 
+  byId('older').addEventListener('click', () => loadOlder(current).catch(showError))
+  byId('skip').addEventListener('click', () => byId('say').focus())
   byId('show-info').addEventListener('click', () => showInfo(client))
+  addEventListener('hashchange', openAddress)
+  openAddress()
+}
 
-  // Set up completely before the first `await`, so that everything visible already works.
-  open(location.hash ? decodeURIComponent(location.hash.slice(1)) : `${ROOM}lobby`)
-  for await (const {name} of listTopics(client, {prefix: ROOM, patienceMs: Infinity})) rooms.add(name)
-  renderSidebar()
-  addPeople((await callApi('GET', '/people')).people)
+/** Reloads the page instead if its session has ended, or has become another user's. */
+async function fetchToken(me) {
+  try {
+    return (await callApi('GET', `/token?${new URLSearchParams({user: me})}`)).token
+  } catch (error) {
+    if (error.status === 401) location.reload()
+    throw error
+  }
+}
+
+function renderConnection({kind, url}) {
+  const status = byId('connection')
+  // Each attempt to reconnect would make the text flicker.
+  if (kind === 'connecting' && status.dataset.state === 'offline') return
+  const texts = {
+    live: `connected to ${url}`,
+    'catching-up': `connected to ${url}, catching up`,
+    offline: 'offline, reconnecting',
+    denied: 'not allowed; sign in again',
+  }
+  status.textContent = texts[kind] ?? 'connecting'
+  status.dataset.state = kind
+}
+
+function dot(isOnline) {
+  const state = isOnline === undefined ? 'unknown' : isOnline ? 'online' : 'away'
+  return element('span', {className: `dot is-${state}`, title: state, attributes: {role: 'img', 'aria-label': state}})
+}
+
+/** The style sheet makes the scroller start at its end, where it then stays as lines are added. */
+function scrollToNewest() {
+  byId('scroller').scrollTop = 0
+}
+
+function showError({message}) {
+  showNotice(message)
+}
+
+/** A user can publish any value, so its members may be missing. */
+function lineOf(message) {
+  const {id: cursor, seq, value, createdAt: at} = message
+  const from = senderOf(message)
+  const id = typeof value?.id === 'string' ? `${from} ${value.id}` : cursor
+  return {id, cursor, from, text: from && value?.text, at, isFirst: seq === 1}
 }
 
 /** The broker sets this header to the user of the publisher's token, so nobody can write in another's name. */
@@ -241,6 +285,10 @@ function senderOf({headers}) {
   return headers['repl.sender']
 }
 
+function isRoom(conversation) {
+  return conversation.startsWith(ROOM)
+}
+
 function titleOf(conversation) {
-  return conversation.startsWith(ROOM) ? conversation.slice(ROOM.length) : conversation.slice(1)
+  return conversation.slice(isRoom(conversation) ? ROOM.length : 1)
 }

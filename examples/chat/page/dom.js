@@ -9,14 +9,23 @@ export function element(name, properties = {}, ...children) {
   return created
 }
 
-/** Updates a list. Unchanged elements are kept, which preserves focus and clicks in progress. */
+/** Updates a list. Unchanged elements are kept, which preserves focus, clicks in progress and the scroll position. */
 export function updateList(list, elements) {
-  for (const [n, element] of elements.entries()) {
-    const shown = list.children[n]
-    if (!shown) list.append(element)
-    else if (!shown.isEqualNode(element)) shown.replaceWith(element)
+  const wanted = new Map(elements.map((element) => [element.outerHTML, element]))
+  for (const shown of [...list.children]) {
+    if (wanted.has(shown.outerHTML)) wanted.set(shown.outerHTML, shown)
+    else shown.remove()
   }
-  while (list.children.length > elements.length) list.lastElementChild.remove()
+  let next = list.firstElementChild
+  for (const element of wanted.values()) {
+    if (element === next) next = next.nextElementSibling
+    else list.insertBefore(element, next)
+  }
+}
+
+/** Tells the user what went wrong. An empty text hides the notice. */
+export function showNotice(text) {
+  byId('notice').textContent = text
 }
 
 /** Sends a request to the chat's own server. */

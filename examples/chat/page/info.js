@@ -29,7 +29,11 @@ export function showInfo(client) {
       }),
     )
   }
-  const tryRefresh = () => refresh().catch(() => {})
+  const showFailure = () => {
+    byId('info-self').textContent = 'The cluster can’t be reached.'
+    byId('nodes').replaceChildren()
+  }
+  const tryRefresh = () => refresh().catch(showFailure)
   tryRefresh()
   const timer = setInterval(tryRefresh, REFRESH_MS)
   dialog.addEventListener('close', () => clearInterval(timer), {once: true})

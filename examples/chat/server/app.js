@@ -53,9 +53,17 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
       if (!(await accounts.verify(name, password))) throw new HttpError(401, 'Wrong name or password.')
       return signedIn(name)
     },
-    'POST /sign-out': async () => ({cookie: cookie('', 0)}),
+    'POST /sign-out': async ({user}) => {
+      // Not awaited, so that users can sign out while the broker is down. It is retried until the tokens have expired.
+      if (user) broker.revokeTokens(user, {patienceMs: TOKEN_SECONDS * 1000}).catch(console.error)
+      return {cookie: cookie('', 0)}
+    },
     'GET /session': async ({user}) => ({body: {user, brokers}}),
-    'GET /token': async ({user}) => ({body: {token: await pageToken(user)}}),
+    'GET /token': async ({user, query}) => {
+      // A tab that has missed a change of user must not continue as the new one.
+      if (query.get('user') !== user) throw new HttpError(401, 'Another user has signed in.')
+      return {body: {token: await pageToken(user)}}
+    },
     'GET /people': async () => ({body: {people: accounts.names()}}),
     'POST /rooms': async ({body}) => {
       await broker.createRoom(validName(body.room))
@@ -65,10 +73,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   const publicRoutes = new Set(['POST /sign-up', 'POST /sign-in', 'POST /sign-out'])
 
   async function signedIn(name) {
-    return {
-      body: {user: name, brokers},
-      cookie: cookie(await tokens.forSession(name, SESSION_SECONDS), SESSION_SECONDS),
-    }
+    return {cookie: cookie(await tokens.forSession(name, SESSION_SECONDS), SESSION_SECONDS)}
   }
 
   function cookie(value, seconds) {
@@ -84,13 +89,13 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   }
 
   async function respond(request, response) {
-    const {pathname} = new URL(request.url, 'http://localhost')
+    const {pathname, searchParams: query} = new URL(request.url, 'http://localhost')
     const route = `${request.method} ${pathname}`
     const handler = routes[route]
     if (!handler) return sendFile(request, response, pathname)
     const user = await userOf(request)
     if (!user && !publicRoutes.has(route)) throw new HttpError(401, 'Sign in first.')
-    const {status = 200, body = {}, cookie} = await handler({user, body: await readJson(request)})
+    const {status = 200, body = {}, cookie} = await handler({user, query, body: await readJson(request)})
     if (cookie) response.setHeader('Set-Cookie', cookie)
     sendJson(response, status, body)
   }
@@ -115,7 +120,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
 
   function sendFile(request, response, path) {
     const base = Object.keys(FOLDERS).find((base) => path.startsWith(base))
-    const rest = normalize(`/${decodeURIComponent(path.slice(base.length))}`)
+    const rest = normalize(`/${path.slice(base.length)}`)
     const file = FOLDERS[base] + (rest === '/' ? 'index.html' : rest.slice(1))
     const type = TYPES[extname(file)]
     const exists = type && statSync(file, {throwIfNoEntry: false})?.isFile()

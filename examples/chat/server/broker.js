@@ -1,14 +1,16 @@
 import {createClient, createTopic} from '../../../clients/ts/dist/index.js'
+import {revoke} from '../../../clients/ts/dist/server/index.js'
 
 /** How long to retry while a page waits for the response. */
 const RETRY = {patienceMs: 10_000}
 
-/** Manages the chat's topics, which pages have no right to do. */
+/** Manages the chat's topics and revokes tokens, which pages have no right to do. */
 export class Broker {
   #client
+  #closed = new AbortController()
 
   constructor(urls, tokens) {
-    const token = () => tokens.forBroker({subject: 'chat', manage: ['room:*', 'typing:*']})
+    const token = () => tokens.forBroker({service: true, admin: true, manage: ['room:*', 'typing:*']})
     this.#client = createClient({url: urls, token})
   }
 
@@ -18,7 +20,13 @@ export class Broker {
     await createTopic(this.#client, `typing:${room}`, {maxAgeSeconds: 5}, retry)
   }
 
+  /** Ends a user's streams and tokens. Their other browsers, which are still signed in, fetch new tokens and continue. */
+  revokeTokens(user, retry) {
+    return revoke(this.#client, {subject: user}, {...retry, signal: this.#closed.signal})
+  }
+
   close() {
+    this.#closed.abort()
     this.#client.close()
   }
 }
