@@ -11,6 +11,7 @@ mod deploy;
 mod documents;
 mod features;
 mod imports;
+mod length;
 mod licences;
 mod outline;
 mod sources;
