@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn renewals_that_take_twenty_seconds_raise_no_finding_however_late_their_end_is_read() {
+    async fn files_that_are_invalid_for_twenty_seconds_are_not_reported_even_if_the_next_read_is_late() {
         let files = RejectedFiles::default();
         for _ in 0..2 {
             reject_for(&files, FileGroup::ClientCertificate, 20, "the key doesn't match").await;
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_finding_names_each_lasting_rejection_until_its_files_load() {
+    async fn one_finding_lists_all_files_that_stay_invalid_until_they_are_fixed() {
         let files = RejectedFiles::default();
         let cause = || files.finding(NODE).and_then(|finding| finding.cause);
         reject_for(&files, FileGroup::TokenKeys(0), 30, "a.json is invalid").await;

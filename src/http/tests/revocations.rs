@@ -1,4 +1,5 @@
-//! Tokens that are revoked while their streams read history. The tests choose the moment, as those of gaps do.
+//! Tokens that are revoked while their streams read history. The tests block the store's reader, so that the revocation
+//! happens in the middle of a read.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -23,7 +23,8 @@ const TICKS_PER_INTERVAL_MIN: u32 = 100;
 /// The time from the last event to the first early heartbeat. A stream whose events come faster gets none.
 const FIRST_EARLY_DELAY: Duration = Duration::from_millis(100);
 
-/// The time from the first early heartbeat to the second. A slow phone needs half of it to show a burst of three updates.
+/// The time from the first early heartbeat to the second, which must arrive when the page is no longer busy. A slow
+/// phone is busy for about 400 ms when it renders a burst of three updates.
 const SECOND_EARLY_DELAY: Duration = Duration::from_millis(800);
 
 /// Which early heartbeat a stream sends next. It is one byte, which fits into the padding of a [`Stream`].

@@ -31,7 +31,9 @@ const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// signed in.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredSessionCheck {
-    /// Whether the node itself has skipped the check, because too many calls were waiting. Only such a check delays leaves.
+    /// Whether the node never called the auth URL, because too many calls were waiting. The subscriber may be a presence
+    /// member who is reconnecting, so members don't leave while such a check is pending. A call that failed or was too
+    /// slow doesn't keep members from leaving.
     pub(super) is_skipped: bool,
     is_due: watch::Receiver<bool>,
 }

@@ -125,7 +125,8 @@ async fn a_failing_application_gets_two_checks_a_second_and_all_users_are_identi
     let site = Site::with_public_room().await;
     site.force_response(Some((502, "")));
 
-    // At the lowest rate, the failed rechecks take 15 s. At a rising rate, they would take 6 s.
+    // While the application fails, the node must stay at two checks a second, so 30 rechecks take 15 s. If it raised the
+    // rate, as it does after successful checks, they would take only 6 s.
     let streams_by_user = RefCell::new([0; USERS]);
     let rechecks = || streams_by_user.borrow().iter().filter(|streams| **streams > 1).count();
     let scenario = async {
@@ -151,12 +152,13 @@ async fn a_failing_application_gets_two_checks_a_second_and_all_users_are_identi
 }
 
 #[tokio::test]
-async fn late_auth_calls_delay_no_leave() {
+async fn slow_auth_calls_do_not_keep_a_disconnected_member_present() {
     let site = Site::with_public_room().await;
     let member = site.open_room("session=0".to_owned()).await;
     wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
 
-    // If late calls delayed leaves, this mix of late and timely calls would keep the member for two minutes.
+    // The application answers every other auth call too late. If the streams of those calls postponed presence leaves,
+    // the disconnected user would stay a member for two minutes, and the wait below would time out.
     let mut unchecked = vec![site.open_room_before_the_response("session=late").await];
     drop(member);
     wait_until("the member leaves", async || {
