@@ -71,7 +71,7 @@ impl<'a> Evidence<'a> {
         Some(best.with_sentence(doubt).with_sentence(Some(caveat)))
     }
 
-    /// A stream whose client may lack the message, although another stream has sent it.
+    /// A stream whose client asked for the topic and may lack the message, although another stream has sent it.
     fn stream_that_may_lack_message(&self) -> Option<&Stream<'a>> {
         let message = self.message;
         let (senders, others): (Vec<_>, Vec<_>) = self
@@ -79,7 +79,8 @@ impl<'a> Evidence<'a> {
             .iter()
             .partition(|stream| stream.written(message).is_some_and(|verdict| verdict.outcome == Outcome::Sent));
 
-        others.into_iter().rfind(|stream| match stream.end {
+        let wants_topic = |stream: &&Stream<'a>| stream.has_topic != Some(false) || self.narrowing(stream).is_some();
+        others.into_iter().filter(wants_topic).rfind(|stream| match stream.end {
             None => {
                 let resumes_sender =
                     stream.starts_after(message) && senders.iter().any(|sender| stream.may_resume(sender, message));
@@ -161,7 +162,7 @@ impl<'a> Evidence<'a> {
         } else if self.message.topic.is_hub() {
             stream.unmatched()
         } else {
-            Verdict::not_sent(Cause::Behind, format!("{stream} has yet to reach it on node {node}"))
+            Verdict::not_sent(Cause::Behind, format!("{stream} has yet to reach it"))
         })
     }
 

@@ -70,9 +70,8 @@ impl<'a> Stream<'a> {
             return None;
         }
 
-        let uncertain = |why| {
-            Verdict::unknown(Cause::Uncertain, format!("{self} on node {node} got as far as the message, but {why}"))
-        };
+        let uncertain =
+            |why| Verdict::unknown(Cause::Uncertain, format!("{self} got as far as the message, but {why}"));
         Some(if self.has_topic.is_none() {
             uncertain("had too many topics to remember them all")
         } else if message.topic.is_hub() {
@@ -146,9 +145,10 @@ impl End {
     }
 }
 
+/// Names the stream as the history and the list of streams do. Its id is unique only on its node.
 impl fmt::Display for Stream<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the stream that the user opened at {}", Time(self.coverage.opened))
+        write!(f, "stream {} (node {}, opened at {})", self.coverage.stream, self.node, Time(self.coverage.opened))
     }
 }
 

@@ -213,7 +213,24 @@ fn delivery_is_uncertain_if_the_client_has_ignored_a_request_to_move() {
 #[test]
 fn a_verdict_mentions_another_tab_that_may_have_missed_the_message() {
     let names_another = |other| with_present([], [stream(7, 50, 5, 20), other]).text.contains("another tab");
-    assert_eq!([stream(7, 60, 5, 20), stream(8, 60, 5, 20)].map(names_another), [false, true]);
+    assert_eq!([stream(7, 60, 5, 20), stream(7, 60, 5, 5)].map(names_another), [false, true]);
+}
+
+#[test]
+fn a_stream_of_other_topics_is_mentioned_only_if_it_asked_for_the_topic() {
+    let open = [stream(7, 50, 5, 20), stream(8, 60, 5, 20)];
+    let names_another = |asked| {
+        let event = Event::Opened { stream: 60, asked, narrowed: Some(names([8])), after: None };
+        let reports = numbered([report([Record { time: at(60), event }], open.clone())]);
+        by_id(message()).verdict(&reports, None).text.contains("another tab")
+    };
+    assert_eq!([names([8, 9]), names([7, 8])].map(names_another), [false, true]);
+}
+
+#[test]
+fn a_verdict_distinguishes_streams_that_opened_in_the_same_second() {
+    let Verdict { text, .. } = with_present([], [stream(7, 50, 5, 20), stream(7, 60, 5, 5)]);
+    assert!(text.contains("wrote it to stream 50 (node 2, ") && text.contains("But stream 60 (node 2, "), "{text}");
 }
 
 #[test]
@@ -226,7 +243,6 @@ fn a_reconnect_is_not_mistaken_for_another_tab() {
     let rechecks =
         [ended(200, EndReason::Moved, stream(7, 50, 5, 20)), ended(300, EndReason::Moved, stream(7, 210, 20, 25))];
     assert!(!suspects(&rechecks, &[stream(7, 310, 25, 25)]));
-    assert!(suspects(&rechecks, &[stream(8, 310, 25, 25)]), "it reads another topic");
     assert!(suspects(&rechecks, &[stream(7, 310, 5, 5)]), "it has yet to reach the message");
     assert!(suspects(&[], &[stream(7, 50, 5, 20), stream(7, 310, 20, 20)]), "both are open");
 

@@ -148,9 +148,9 @@ async fn the_user_command_names_each_cause_of_a_missed_message_behind_a_proxy() 
         ("revoked", "Not sent: the user's last stream with the topic ended at …, because its token was revoked."),
         ("narrowed", "Not sent: the stream asked for orders:*, but its token or ticket allows only orders:7."),
         ("limited", "Not sent: node … rejected …, because the limit --max-streams-per-subject was reached."),
-        ("late", "Not sent: the stream that the user opened at … began after the message."),
+        ("late", "Not sent: stream … (node …, opened at …) began after the message."),
         ("stranger", "Not sent: no node remembers a connection that it could attribute to this user. …"),
-        ("served", "Sent: node … wrote it to the stream that the user opened at …."),
+        ("served", "Sent: node … wrote it to stream … (node …, opened at …). …"),
     ] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
     }
