@@ -169,6 +169,27 @@ test('the search says when the node is down, and works when it is back', {skip},
   await page.getByRole('region', {name: 'Search results'}).getByRole('link').first().waitFor()
 })
 
+test('a code block is copied by keyboard, also over plain HTTP to a host that is not local', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, 'about:blank', {permissions: ['clipboard-read', 'clipboard-write']})
+  // The node listens on loopback, and therefore serves only local host names.
+  await page.route(({hostname}) => hostname === 'other.example', async (route) =>
+    route.fulfill({response: await page.request.get(node.url + new URL(route.request().url()).pathname)}))
+  for (const [n, host] of ['127.0.0.1', 'other.example'].entries()) {
+    await page.goto(`http://${host}:${node.port}/docs/cluster`)
+    assert.equal(await page.evaluate(() => isSecureContext), n === 0)
+    const block = page.locator('pre').nth(n)
+    const code = await block.textContent()
+    await block.focus()
+    await page.keyboard.press('Tab')
+    await page.keyboard.press('Enter')
+    await page.locator('button:focus', {hasText: 'Copied'}).waitFor()
+
+    await page.goto(`${node.url}/docs`)
+    assert.equal((await page.evaluate(() => navigator.clipboard.readText())).trimEnd(), code.trimEnd())
+  }
+})
+
 test('the menu of a phone works by keyboard, and without scripts', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`, {...PHONE, javaScriptEnabled: false})

@@ -1,4 +1,4 @@
-// The manual's search field and its results. Without scripts, the pages have neither.
+// The manual's search, and the buttons that copy its code. Without scripts, the pages have neither.
 
 import {Index} from './ranking.js'
 import {split, stem, terms} from './words.js'
@@ -32,10 +32,38 @@ addEventListener('keydown', (event) => {
   field.select()
 })
 
+// A diff can't be pasted anywhere.
+for (const block of document.querySelectorAll('main pre:not(:has(ins, del))')) addCopyButton(block)
+
 // The menu may be longer than the window.
 const menu = document.getElementById('menu')
 const {offsetTop, offsetHeight} = menu.querySelector('[aria-current]')
 if (offsetTop + offsetHeight > menu.clientHeight) menu.scrollTop = offsetTop - menu.clientHeight / 2
+
+/** @param {HTMLElement} block */
+function addCopyButton(block) {
+  const button = Object.assign(make('button', 'Copy'), {type: 'button', ariaLive: 'polite'})
+  button.addEventListener('click', async () => (button.textContent = (await copy(block)) ? 'Copied' : 'Selected'))
+  for (const type of ['blur', 'pointerleave']) button.addEventListener(type, () => (button.textContent = 'Copy'))
+
+  const frame = Object.assign(make('div'), {className: 'copyable'})
+  block.replaceWith(frame)
+  frame.append(block, button)
+}
+
+/** Returns whether the text is in the clipboard. If not, it is left selected. @param {HTMLElement} block */
+async function copy(block) {
+  try {
+    await navigator.clipboard.writeText(block.textContent)
+    return true
+  } catch {
+    // Only secure origins have the Clipboard API, and many nodes serve plain HTTP.
+    getSelection().selectAllChildren(block)
+    const isCopied = document.execCommand('copy')
+    if (isCopied) getSelection().removeAllRanges()
+    return isCopied
+  }
+}
 
 /** @param {KeyboardEvent} event */
 async function handleKey(event) {
