@@ -1,5 +1,7 @@
 // Requests to a node, and streams from it.
 
+import {parseResponse} from './json.js'
+
 const TOKEN_KEY = 'repl.token'
 
 /** The URL of the node that served the page. It may have a path, if a proxy serves the node under a path prefix. */
@@ -29,6 +31,9 @@ export const session = {
   /** The node that served the page, or another one while that is down. */
   url: PAGE_NODE_URL,
 
+  /** Has the event `lost` when a node stops responding. A stream from that node would notice only much later. */
+  nodes: new EventTarget(),
+
   get token() {
     return sessionStorage.getItem(TOKEN_KEY) ?? undefined
   },
@@ -49,14 +54,30 @@ function headers(more) {
   return session.token ? {...more, Authorization: `Bearer ${session.token}`} : more
 }
 
-/** Sends a request to the node, and returns the JSON of its response. */
-export async function request(method, path, {body, headers: more = {}} = {}) {
+/**
+ * Sends a request to the node, and returns the JSON of its response.
+ *
+ * @param {string} method @param {string} path @param {string} [body] @returns {Promise<any>}
+ */
+export async function request(method, path, body) {
+  const {text} = await requestText(method, path, body)
+  return text ? parseResponse(text) : undefined
+}
+
+/**
+ * The same, with the response as the node wrote it.
+ *
+ * @param {string} method @param {string} path @param {string} [body] @returns {Promise<{status: number, text: string}>}
+ */
+export async function requestText(method, path, body) {
   const type = body === undefined ? {} : {'Content-Type': 'application/json'}
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
-  const response = await fetch(session.url + path, {method, body, headers: headers({...type, ...more}), signal, cache: 'no-store'})
-    .catch((cause) => Promise.reject(new Error('The node did not respond. The request may have succeeded, so check before you retry.', {cause})))
+  const advice = method === 'GET' ? '' : ' The request may have succeeded, so check before you retry.'
+  const fail = (cause) => Promise.reject(new Error(`The node did not respond.${advice}`, {cause}))
+
+  const response = await fetch(session.url + path, {method, body, headers: headers(type), signal, cache: 'no-store'}).catch(fail)
   if (!response.ok) throw await errorOf(response)
-  return response.status === 204 ? undefined : response.json()
+  return {status: response.status, text: await response.text().catch(fail)}
 }
 
 async function errorOf(response) {
@@ -95,13 +116,13 @@ async function* chunks(url, headers, idleTimeoutMs, signal) {
   const connection = new AbortController()
   const abort = () => connection.abort()
   signal?.addEventListener('abort', abort, {signal: connection.signal})
-  const unlessSilent = (promise) => {
-    const timer = setTimeout(abort, idleTimeoutMs)
+  const unlessSilent = (promise, timeoutMs = idleTimeoutMs) => {
+    const timer = setTimeout(abort, timeoutMs)
     return promise.finally(() => clearTimeout(timer))
   }
 
   try {
-    const response = await unlessSilent(fetch(url, {headers, signal: connection.signal, cache: 'no-store'}))
+    const response = await unlessSilent(fetch(url, {headers, signal: connection.signal, cache: 'no-store'}), Math.min(idleTimeoutMs, REQUEST_TIMEOUT_MS))
     if (!response.ok) throw await unlessSilent(errorOf(response))
 
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()

@@ -34,7 +34,7 @@ const COLUMNS = [
     [h('a', {href: `${clientUrl}/console`}, `Node ${id}`), h('small', {}, clientUrl.replace(/^https?:\/\//, ''))]},
   {name: 'State', cell: (node) => [badge(...nodeLabel(node)), isUp(node) && node.finding && statusIcon(node.finding.status)]},
   {name: 'Log', cell: (node) => (isUp(node)
-    ? [node.lag > node.lagTolerance ? `${count(node.lag)} behind` : 'up to date', h('small', {}, `at ${node.applied.toLocaleString('en')}`)]
+    ? [lagText(node), h('small', {}, `at ${node.applied.toLocaleString('en')}`)]
     : ['no response', h('small', {}, `for ${age((node.silentMs ?? 0) / 1000)}`)])},
   {name: 'Streams', kind: 'number', cell: ({load}) => [count(load?.streams), load && h('small', {}, plural(load.connections, 'connection'))]},
   {name: 'Deliveries / s', kind: 'number', cell: ({load}) => rate(load?.deliveries)},
@@ -42,6 +42,12 @@ const COLUMNS = [
   {name: 'Free disk', kind: 'number', cell: ({diskFreeBytes, diskBytes}) => (diskBytes ? [bytes(diskFreeBytes), h('small', {}, `of ${bytes(diskBytes)}`)] : '–')},
   {name: 'Version', kind: 'number', cell: ({version}) => version || '–'},
 ]
+
+/** @param {{lag?: number, lagTolerance: number}} node @returns {string} */
+function lagText({lag, lagTolerance}) {
+  if (lag === undefined) return 'lag unknown'
+  return lag > lagTolerance ? `${count(lag)} behind` : 'up to date'
+}
 
 /**
  * How far a node has followed the leader's last report. Nodes report at different moments, so a follower with a newer
@@ -64,7 +70,7 @@ export function clusterView() {
   const range = timeRange([...sparks, throughput, health])
   const diagram = topologyDiagram()
   const nodes = table('Nodes', COLUMNS, ({id}) => id)
-  const eventList = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'Nothing has happened yet.'})
+  const eventList = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'This node has recorded no events since it started.'})
   const events = new Rows(eventList, () => ({element: h('li')}), ({element}, {at, status, text}) =>
     setChildren(element, statusIcon(status), h('p', {}, ...withInlineCode(inLocalTime(text))), h('time', {}, dateTime(at))))
 
@@ -82,7 +88,7 @@ export function clusterView() {
       const leader = cluster.nodes.find((node) => node.id === cluster.leader && isUp(node))
       const members = cluster.nodes.map((node) => ({
         ...node,
-        ...(leader && progress(node, leader)),
+        ...(leader ? progress(node, leader) : {lag: undefined}),
         load: nodeLoads[node.id],
         // The node's worst health problem.
         finding: cluster.health.findings.find((finding) => finding.node === node.id),

@@ -1,6 +1,8 @@
 // The page's data source: a stream of cluster status samples from this node or, when it is down, from another.
 
 import {PAGE_NODE_URL, RefusedError, events, session} from './api.js'
+import {parseResponse} from './json.js'
+import {isUp} from './topology.js'
 
 /** Four missed samples: there is one each second. */
 const IDLE_TIMEOUT_MS = 4_000
@@ -17,13 +19,18 @@ const RETRY_MS = 1_000
  */
 export async function watch(handlers) {
   let urls = [session.url]
+  let nodesUp = []
   for (;;) {
     let hasReceived = false
     let reason
     for (const url of urls) {
       try {
         for await (const {data} of events(`${url}/console/feed`, {idleTimeoutMs: IDLE_TIMEOUT_MS})) {
-          const sample = JSON.parse(data)
+          const sample = parseResponse(data)
+          // Behind a load balancer, another stream of the page may come from any node.
+          const wereUp = nodesUp
+          nodesUp = sample.cluster.nodes.filter(isUp).map(({id}) => id)
+          if (url !== session.url || wereUp.some((id) => !nodesUp.includes(id))) reportLostNode()
           session.url = url
           urls = byPreference(url, sample.cluster.nodes)
           // In a microtask, so that an error in a view doesn't count as a lost connection.
@@ -38,12 +45,17 @@ export async function watch(handlers) {
       if (hasReceived) break
     }
     if (hasReceived) {
+      reportLostNode()
       urls.push(urls.shift())
       continue
     }
     handlers.onUnreachable(reason)
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
+}
+
+function reportLostNode() {
+  session.nodes.dispatchEvent(new Event('lost'))
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import {button, withInlineCode} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
+import {unescapeJson} from './json.js'
 
 /** @typedef {() => Promise<string | void> | void} Action Returns a message for the user, or throws an error to show. */
 
@@ -13,13 +14,18 @@ export function input(attributes) {
 /** Spaces and invisible characters at either end of a text. */
 const PADDING = /^[\s\u200b\u2060\p{Bidi_Control}]+|[\s\u200b\u2060\p{Bidi_Control}]+$/gu
 
+/** The characters that the page may show as escapes. */
+const INVISIBLE = /^[\s\p{Cc}\p{Default_Ignorable_Code_Point}\p{Mark}]+$/u
+
 /**
- * The name in an input, without the spaces that were pasted with it. A name that the page has filled in stays exact.
+ * The name in an input, without the spaces that were pasted with it, and with the characters that the page shows as
+ * escapes. A name that the page has filled in stays exact.
  *
  * @param {HTMLInputElement} control @returns {string}
  */
 export function nameIn({value, defaultValue}) {
-  return value === defaultValue ? value : value.replace(PADDING, '')
+  if (value === defaultValue) return value
+  return value.replace(PADDING, '').replace(/(\\u[\da-f]{4})+/g, (escapes) => (INVISIBLE.test(unescapeJson(escapes)) ? unescapeJson(escapes) : escapes))
 }
 
 /** A control with its label above it. @param {string} label @param {HTMLElement} control @param {string} [hint] */

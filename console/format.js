@@ -11,6 +11,7 @@ export function count(value) {
 
 /** Formats a rate per second. */
 export function rate(value) {
+  if (value > 0 && value < 0.05) return '< 0.1'
   return value !== undefined && value > 0 && value < 10 ? `${Number(value.toFixed(1))}` : count(value)
 }
 
@@ -36,14 +37,15 @@ export function duration(micros) {
 export const SIZE = {GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 1024, kB: 1000, B: 1}
 export const TIME = {d: 86_400, h: 3_600, min: 60, m: 60, s: 1}
 
-/** Formats a setting in the largest unit that is exact. @param {number} value @param {Units} units */
+/** Formats a setting in the largest unit that is exact. @param {number | string} value @param {Units} units */
 export function formatExact(value, units) {
-  const [unit, size] = Object.entries(units).find(([, size]) => size === 1 || (value > 0 && value % size === 0))
-  return `${value / size} ${unit}`
+  const [unit, size] = Object.entries(units).find(([, size]) => size === 1 || (value > 0 && BigInt(value) % BigInt(size) === 0n))
+  return `${BigInt(value) / BigInt(size)} ${unit}`
 }
 
 /**
  * Parses a number with an optional unit. NaN if it is invalid, such as a fraction of a message or of the smallest unit.
+ * An amount that is too large for a number is a string of digits.
  *
  * @param {string} text @param {Units} [units]
  */
@@ -51,6 +53,7 @@ export function parseAmount(text, units = {}) {
   const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(text.trim().toLowerCase()) ?? []
   const factor = unit ? Object.entries(units).find(([name]) => name.toLowerCase() === unit)?.[1] : 1
   const value = number * factor
+  if (value > Number.MAX_SAFE_INTEGER) return number.includes('.') ? NaN : String(BigInt(number) * BigInt(factor))
   if (Number.isInteger(value)) return value
   return factor > 1 && value > 1 ? Math.round(value) : NaN
 }
@@ -89,19 +92,22 @@ export function plural(value, one, many = `${one}s`) {
 
 const time = new Intl.DateTimeFormat('en-GB', {timeStyle: 'medium'})
 const day = new Intl.DateTimeFormat('en-GB', {day: 'numeric', month: 'short'})
+const dayAndYear = new Intl.DateTimeFormat('en-GB', {day: 'numeric', month: 'short', year: 'numeric'})
 
 /** The local time of day: 14:05:09. @param {number} at */
 export function timeOfDay(at) {
   return time.format(at)
 }
 
-/** The same, with the day unless that is today. @param {number} at */
+/** The same, with the day and the year unless they are the current ones. @param {number} at */
 export function dateTime(at) {
-  return new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : `${day.format(at)} ${timeOfDay(at)}`
+  const [date, now] = [new Date(at), new Date()]
+  if (date.toDateString() === now.toDateString()) return timeOfDay(at)
+  return `${(date.getFullYear() === now.getFullYear() ? day : dayAndYear).format(at)} ${timeOfDay(at)}`
 }
 
 /** A time as a word of a node's sentence. Names of topics may contain times too. */
-const TIME_IN_SENTENCE = /(?<= (?:at|since|until|before|after|from|to|of) )\d{4}-\d\d-\d\dT[\d:]{8}Z(?=[.,:;]?(?: |$))/g
+const TIME_IN_SENTENCE = /(?<= (?:at|since|until|before|after|from|to|of) )\d{4}-\d\d-\d\dT[\d:]{8}Z(?=\)?[.,:;]?(?: |$))/g
 
 /**
  * A message from a node, with its times as the rest of the page shows them.

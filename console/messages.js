@@ -4,7 +4,8 @@ import {badge, button, highlightJson, panel, userText, withInlineCode} from './c
 import {h, setAttributes, setChildren} from './dom.js'
 import {input} from './form.js'
 import {count, dateTime, plural} from './format.js'
-import {jsonFields, prettyPrint} from './json.js'
+import {jsonField, jsonFields, prettyPrint} from './json.js'
+import {matcher, startOf} from './search.js'
 import {follow} from './tail.js'
 
 /** Messages loaded at first, unless there is a search. */
@@ -19,10 +20,13 @@ const PREVIEW_CHARS = 200
 /** Rows are added in batches: drawing is the expensive part. */
 const DRAW_EVERY_MS = 200
 
+const STATUS_TONES = {live: 'ok', 'no writes': 'warning', reconnecting: 'warning', refused: 'critical'}
+
 const MISSED_MESSAGE_NOTICES = {
   retention: 'Earlier messages have expired.',
   overrun: 'Messages are missing here: they expired before this page received them.',
-  epoch: 'This id is from another cluster. Messages are shown from the start.',
+  epoch: 'The id to continue from belongs to another cluster, or to this one before a recovery. Messages are shown from the start.',
+  ahead: 'No message has this id yet. New messages are shown as they arrive.',
   recreated: 'Messages are missing here: they were deleted with their topic.',
 }
 
@@ -31,16 +35,22 @@ export function messagesPanel(name, copy) {
   /**
    * The current search. From a given start it goes forward a page at a time; otherwise new rows push out old ones.
    *
-   * @type {{stop: AbortController, query: string, isForward: boolean, waiting: object[], read: number, found: number, next?: string}}
+   * @type {{stop: AbortController, query: string, matches: (json: string) => boolean, firstSeq?: number, isForward: boolean,
+   *   status?: string, waiting: object[], read: number, found: number, next?: string}}
    */
   let search
+  /** @type {{topic?: object, position: number} | undefined} The topic, if it existed, when the cluster had reached a position. */
+  let known
+  let isWritable = true
+  /** @type {WeakMap<Element, {position: number, seq: number, createdAt: string}>} */
+  const messageOfRow = new WeakMap()
   let isPaused = false
   let timer
   const list = h('ol', {class: 'tail', tabindex: '0', 'aria-label': 'Messages. Arrow keys select one.', onkeydown: moveFocus})
   const [state, counter, feedback] = [h('span', {role: 'status'}), h('small'), h('p', {class: 'feedback critical', role: 'status'})]
   const pause = button('Pause', () => setPaused(!isPaused))
   const later = button('Later messages', () => {
-    start(search.query, search.next)
+    start(search.query, {after: search.next})
     list.focus()
   })
   const box = (label, placeholder) => input({type: 'search', 'aria-label': label, placeholder, oninput: ({target}) => target.value || find()})
@@ -50,12 +60,12 @@ export function messagesPanel(name, copy) {
 
   function find(event) {
     event?.preventDefault()
-    start(text.value.trim().toLowerCase(), startOf(from.value.trim()))
+    start(text.value.trim(), startOf(from.value))
   }
 
-  function start(query, after) {
+  function start(query, {after, firstSeq}) {
     search?.stop.abort()
-    search = {stop: new AbortController(), query, isForward: Boolean(after), waiting: [], read: 0, found: 0}
+    search = {stop: new AbortController(), query, matches: matcher(query), firstSeq, isForward: Boolean(after), waiting: [], read: 0, found: 0}
     list.replaceChildren()
     showState('reading')
     setPaused(false)
@@ -63,18 +73,51 @@ export function messagesPanel(name, copy) {
   }
 
   function showState(status, reason = '') {
-    setChildren(state, status && badge(status, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[status]))
+    search.status = status
     setChildren(feedback, ...withInlineCode(reason))
-    setAttributes(list, {'data-empty': status === 'live' ? 'No messages so far.' : status === 'reconnecting' && "Messages can't be read right now."})
+    draw()
+  }
+
+  /** @param {object} cluster @param {object | Error} [topic] Not older than `cluster`. Missing if it doesn't exist. */
+  function update(cluster, topic) {
+    isWritable = cluster.health.writable
+    if (!(topic instanceof Error)) {
+      const isRetentionChanged = JSON.stringify(topic?.retention) !== JSON.stringify(known?.topic?.retention)
+      known = {topic, position: cluster.nodes.find(({id}) => id === cluster.node)?.applied ?? 0}
+      if (isRetentionChanged) dropDeleted(() => false)
+    }
+    draw()
+  }
+
+  /** Removes the rows of messages that the topic no longer has. Those that `shouldStay` selects are marked instead. */
+  function dropDeleted(shouldStay) {
+    if (!known) return
+    const {topic} = known
+    const isDeleted = ({position, seq, createdAt}) =>
+      position <= known.position && (!topic || seq < topic.firstSeq || createdAt < topic.createdAt)
+
+    const rows = [...list.querySelectorAll('[data-id]')]
+    for (const row of rows.filter((row) => isDeleted(messageOfRow.get(row)))) {
+      if (!shouldStay(row)) row.remove()
+      else if (!row.querySelector('.warning')) row.querySelector('code').before(badge('not retained', 'warning'))
+    }
+
+    // Messages are deleted oldest first, so those that were pushed out of the list are gone too.
+    const left = rows.filter((row) => row.parentNode).length
+    if (left < rows.length) search.found = left + search.waiting.filter((event) => !noticeOf(event)).length
   }
 
   function onEvent(event) {
     timer ??= setTimeout(draw, DRAW_EVERY_MS)
     if (!noticeOf(event)) {
       if (event.event?.startsWith('repl.')) return
+      if (search.firstSeq && Number(jsonField(event.data, 'seq')) < search.firstSeq) return
       search.read++
-      if (!contains(event.data, search.query)) return
+      if (!search.matches(event.data)) return
       search.found++
+    } else if (noticeOf(event) === MISSED_MESSAGE_NOTICES.epoch) {
+      Object.assign(search, {waiting: [], read: 0, found: 0})
+      list.replaceChildren()
     }
     search.waiting.push(event)
     if (!search.isForward && search.waiting.length > ROWS_MAX) search.waiting.shift()
@@ -88,16 +131,24 @@ export function messagesPanel(name, copy) {
   function draw() {
     clearTimeout(timer)
     timer = undefined
-    const {query, isForward, waiting, read, found, next} = search
+    const {query, isForward, status, waiting, read, next} = search
     const rows = isPaused ? [] : waiting.splice(0).map(rowOf)
     if (isForward) list.append(...rows)
     else list.prepend(...rows.reverse())
     while (!isForward && list.childElementCount > ROWS_MAX) list.lastChild.remove()
+    // Rows don't vanish while they are being read, and a topic that keeps nothing still shows what passes through it.
+    dropDeleted((row) => isPaused || row.firstChild.open || known.topic?.retention.maxMessages === 0)
+
+    // A node that is cut off keeps its streams open, but gets no messages for them.
+    const label = status === 'live' && !isWritable ? 'no writes' : status
+    const {found} = search
+    setChildren(state, label && badge(label, STATUS_TONES[label]))
+    setAttributes(list, {'data-empty': waiting.length === 0 && emptyText(label, search)})
     setAttributes(later, {hidden: !next || isPaused})
     setChildren(counter, [
-      query ? `${count(found)} of ${plural(read, 'message')}` : plural(read, 'message'),
+      query ? `${count(found)} of ${plural(read, 'message')}` : plural(found, 'message'),
       isForward ? 'oldest first' : found > ROWS_MAX ? `the newest ${ROWS_MAX}` : 'newest first',
-      waiting.length && `${waiting.length} waiting`,
+      waiting.length && `${waiting.length}${!isForward && waiting.length === ROWS_MAX ? '+' : ''} waiting`,
     ].filter(Boolean).join(' · '))
   }
 
@@ -111,24 +162,35 @@ export function messagesPanel(name, copy) {
   function rowOf(event) {
     const {data, id, event: type} = event
     if (noticeOf(event)) return h('li', {class: 'note'}, noticeOf(event))
-    const parts = jsonFields(data)
+    const parts = new Map(jsonFields(data))
+    const value = parts.get('value')
     const createdAt = JSON.parse(parts.get('createdAt'))
     const expanded = h('div')
     const ontoggle = () => setChildren(expanded, h('pre', {}, highlightJson(prettyPrint(data))), button('Edit as new', () => copy(data)))
     // New rows would push the selected one out of sight.
     const onfocus = () => search.isForward || setPaused(true)
-    return h('li', {'data-id': id}, h('details', {ontoggle},
+    const row = h('li', {'data-id': id}, h('details', {ontoggle},
       h('summary', {tabindex: '-1', onfocus},
         h('time', {datetime: createdAt}, dateTime(Date.parse(createdAt)) + createdAt.slice(-5, -1)),
         h('small', {}, `#${parts.get('seq')}`), type && badge(userText(type)),
-        h('code', {}, highlightJson(parts.get('value').slice(0, PREVIEW_CHARS)))),
+        h('code', {}, highlightJson(value.slice(0, PREVIEW_CHARS)), value.length > PREVIEW_CHARS && '…')),
       expanded))
+    messageOfRow.set(row, {position: Number(id.split('-')[1]), seq: Number(parts.get('seq')), createdAt})
+    return row
   }
 
   return {
     element: panel('Messages', h('div', {class: 'bar'}, counter, state, later, pause), searchForm, list),
+    update,
     close: () => search.stop.abort(),
   }
+}
+
+/** @param {string} status @param {{query: string, isForward: boolean}} search @returns {string | false} */
+function emptyText(status, {query, isForward}) {
+  if (status !== 'live') return status === 'reconnecting' && "Messages can't be read right now."
+  if (query) return `No retained message${isForward ? ' from there on' : ''} contains this text.`
+  return isForward ? 'No messages are retained from there on.' : 'No messages are retained.'
 }
 
 /** Arrow keys move among the rows, so that Tab can pass them all at once. @param {KeyboardEvent} event */
@@ -140,29 +202,10 @@ function moveFocus(event) {
   rows[rows.findIndex((row) => row.parentNode.contains(event.target)) + by]?.focus()
 }
 
-/** Converts user input to a start position: just before an id, a local time, or an age. The rest is passed through. */
-function startOf(text) {
-  // An id is `<epoch>-<position>`: which cluster history, and the message's offset in it.
-  const [, epoch, position] = /^([0-9a-z]{8})-([1-9]\d*)$/.exec(text) ?? []
-  if (epoch) return `${epoch}-${BigInt(position) - 1n}`
-  const isTime = /^\d\d?:[\d:.]+$/.test(text)
-  if (!isTime && !/^\d{4}-\d\d-\d\d/.test(text)) return text.replace(/^(\d+) *([smhd])(in)?$/, '$1$2')
-  const at = new Date(isTime ? `${new Date().toDateString()} ${text}` : text.length === 10 ? `${text}T00:00` : text)
-  if (isTime && at > Date.now()) at.setDate(at.getDate() - 1)
-  return at.toJSON() ?? text
-}
-
-/** Looks at what the publisher sent, and the id. The rest, such as the topic, would match every message. */
-function contains(json, query) {
-  if (!query) return true
-  // Some publishers escape slashes, and everything outside of ASCII.
-  const has = (text = '') => [text, text.replace(/\\(u.{4}|.)/g, (escape) => JSON.parse(`"${escape}"`))].some((each) => each.toLowerCase().includes(query))
-  if (!has(json)) return false
-  const parts = jsonFields(json)
-  return parts.get('id') === `"${query}"` || ['value', 'type', 'headers'].some((name) => has(parts.get(name)))
-}
-
-function noticeOf({event, data}) {
-  if (event === 'repl.gap') return MISSED_MESSAGE_NOTICES[JSON.parse(data).reason] ?? 'Messages are missing here.'
-  return event === 'repl.topic' && 'The topic was deleted here.'
+/** @returns {string | false} The text of an event that is shown between the messages. */
+function noticeOf({event, data, id}) {
+  if (event !== 'repl.gap') return event === 'repl.topic' && 'The topic was deleted here.'
+  const {reason, requested} = JSON.parse(data)
+  const isAhead = reason === 'epoch' && requested?.split('-')[0] === id.split('-')[0]
+  return MISSED_MESSAGE_NOTICES[isAhead ? 'ahead' : reason] ?? 'Messages are missing here.'
 }

@@ -1,15 +1,18 @@
 // A long list, loaded page by page.
 
-import {RefusedError, request} from './api.js'
+import {requestText} from './api.js'
 import {h, setAttributes, setChildren} from './dom.js'
+import {parseResponse} from './json.js'
 
 /**
- * @param {string} label What is listed.
+ * @param {string} label What is listed. The response has the rows in the field of this name.
  * @param {number} limit Rows per page.
  * @param {() => [string, object]} getRequest Returns the path and query of the request.
- * @param {(response: object, isSinglePage: boolean, query: URLSearchParams) => void} show Called with each page.
+ * @param {(page: object, details: {isSinglePage: boolean, query: URLSearchParams, text: string}) => void} show Called
+ * with each page. `text` is the page as the node wrote it.
+ * @param {() => void} clear Called if a page can't be loaded: the rows shown may be outdated, or of another query.
  */
-export function pages(label, limit, getRequest, show) {
+export function pages(label, limit, getRequest, show, clear) {
   /** The cursors after which the pages up to this one start. */
   let starts = [undefined]
   let next
@@ -37,19 +40,23 @@ export function pages(label, limit, getRequest, show) {
     const [path, query] = getRequest()
     const after = starts.at(-1)
     const all = new URLSearchParams({...query, limit, ...(after !== undefined && {after})})
-    const response = await request('GET', `${path}?${all}`).catch((error) => error)
+    const response = await requestText('GET', `${path}?${all}`).catch((error) => error)
     if (requestId !== latestRequest) return
     isWaiting = false
-    setChildren(feedback, response instanceof RefusedError && response.message)
-    if (response instanceof Error) return
-    next = response.next
+    setChildren(feedback, response instanceof Error && response.message)
+    if (response instanceof Error) return clear()
+
+    const page = parseResponse(response.text)
+    // The list has shrunk, but earlier pages may still have rows.
+    if (page[label].length === 0 && starts.length > 1) return goTo(starts.slice(0, -1))
+    next = page.next
     const [isFirst, isLast] = [starts.length === 1, next === undefined]
     // Not `disabled`, so that keyboard focus stays on the button.
     setAttributes(back, {'aria-disabled': String(isFirst)})
     setAttributes(forward, {'aria-disabled': String(isLast)})
     setAttributes(element, {hidden: isFirst && isLast})
     setChildren(pageLabel, `Page ${starts.length}`)
-    show(response, isFirst && isLast, all)
+    show(page, {isSinglePage: isFirst && isLast, query: all, text: response.text})
   }
 
   return {

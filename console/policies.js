@@ -1,9 +1,10 @@
 // Topic policies: default settings for new topics, by name pattern.
 
-import {RefusedError, request} from './api.js'
+import {request} from './api.js'
 import {badge, button, panel, userText} from './components.js'
 import {h, setChildren} from './dom.js'
 import {dialog, field, input, nameIn} from './form.js'
+import {stringifySettings} from './json.js'
 import {describeSettings, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 
@@ -29,7 +30,7 @@ export function policiesPanel() {
   const {refresh, feedback} = loader((all) => {
     policies = all
     list.show(all, 'No policies yet. New topics use the server defaults.')
-  })
+  }, () => list.show([]))
   const top = h('header', {},
     h('p', {class: 'summary'}, 'A new topic starts with the settings of the most specific pattern that matches its name.'),
     button('New policy…', () => edit(undefined, refresh)))
@@ -50,6 +51,9 @@ export function policyPanel(name) {
       h('p', {class: 'note'}, 'New topics that match ', h('code', {}, userText(policy.pattern)), ' start with:'),
       settingsList(policy),
       policy.declared && h('p', {class: 'note'}, badge('declared'), ` ${DECLARED_HINT}`))
+  }, () => {
+    change.hidden = true
+    setChildren(content)
   })
   return {element: panel('Policy', change, content, feedback), refresh}
 }
@@ -67,12 +71,12 @@ function policyOf(name, policies) {
 }
 
 /**
- * Loads the policies, one request at a time: a node may wait for its leader. If a request fails, the last response
- * stays, and `feedback` says why.
+ * Loads the policies, one request at a time: a node may wait for its leader. If a request fails, `clear` is called,
+ * and `feedback` says why.
  *
- * @param {(policies: Policy[]) => void} show
+ * @param {(policies: Policy[]) => void} show @param {() => void} clear
  */
-function loader(show) {
+function loader(show, clear) {
   let isWaiting = false
   const reason = h('p', {class: 'feedback critical', role: 'status'})
 
@@ -81,8 +85,9 @@ function loader(show) {
     isWaiting = true
     const response = await request('GET', '/policies').catch((error) => error)
     isWaiting = false
-    setChildren(reason, response instanceof RefusedError && response.message)
-    if (!(response instanceof Error)) show(response.policies)
+    setChildren(reason, response instanceof Error && response.message)
+    if (response instanceof Error) clear()
+    else show(response.policies)
   }
 
   return {refresh, feedback: h('div', {class: 'pages'}, reason)}
@@ -105,7 +110,7 @@ function edit(policy, onSuccess, suggested) {
       if (policy && !current) throw new Error('This policy was deleted in the meantime.')
       if (!policy && current && !current.declared) throw new Error('This pattern already has a policy. Edit that one instead.')
 
-      await request('PUT', pathOf(name), {body: JSON.stringify(policy ? merged(current, changes) : changes)})
+      await request('PUT', pathOf(name), stringifySettings(policy ? merged(current, changes) : changes))
       await onSuccess()
     },
   })

@@ -1,6 +1,6 @@
 // The revocations of the cluster, and a way to lift each.
 
-import {RefusedError, request} from './api.js'
+import {request} from './api.js'
 import {badge, button, heading, userLink, userText} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
 import {dialog, input, nameIn} from './form.js'
@@ -43,14 +43,17 @@ export function revocationsView() {
     requestedAt = performance.now()
     const response = await request('GET', '/revocations').catch((error) => error)
     if (requestId !== latestRequest) return
-    setChildren(feedback, response instanceof RefusedError && response.message)
-    if (response instanceof Error) return
-    revocations = response.revocations
+    setChildren(feedback, response instanceof Error && response.message)
+    revocations = response instanceof Error ? undefined : response.revocations
     draw()
   }
 
   function draw() {
-    if (!revocations) return
+    if (!revocations) {
+      setChildren(summary)
+      setAttributes(note, {hidden: true})
+      return rows.show([])
+    }
     const matches = revocations.filter((revocation) => nameOf(revocation).includes(nameIn(filter)))
     const all = plural(revocations.length, 'revocation')
     setChildren(summary, filter.value ? `${count(matches.length)} of ${all}` : `${all} in the cluster`)

@@ -24,7 +24,7 @@ function revoke(user, onSuccess) {
       const name = nameIn(subject)
       // The revocation ends the streams, so they are counted first. It must happen even if they can't be.
       const streams = await request('GET', `/cluster/streams?${new URLSearchParams({user: name})}`).catch(() => undefined)
-      await request('POST', '/revocations', {body: JSON.stringify({subject: name})})
+      await request('POST', '/revocations', JSON.stringify({subject: name}))
       await onSuccess?.()
       return `Revoked. ${streamsText(streams)}`
     },

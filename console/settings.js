@@ -3,7 +3,7 @@
 import {userText} from './components.js'
 import {h} from './dom.js'
 import {field, input, nameIn} from './form.js'
-import {SIZE, TIME, ambiguousMeanings, parseAmount, formatExact, plural} from './format.js'
+import {SIZE, TIME, ambiguousMeanings, parseAmount, formatExact} from './format.js'
 
 /**
  * @typedef {{retention?: {maxMessages?: number, maxBytes?: number, maxAgeSeconds?: number},
@@ -31,8 +31,13 @@ const SETTINGS = [
 /** @param {Settings['retention']} retention */
 export function retentionText({maxMessages, maxBytes, maxAgeSeconds}) {
   if (maxMessages === 0) return 'live only'
-  const parts = [maxMessages && plural(maxMessages, 'message'), maxBytes && formatExact(maxBytes, SIZE), maxAgeSeconds && formatExact(maxAgeSeconds, TIME)]
+  const parts = [maxMessages && messageLimit(maxMessages), maxBytes && formatExact(maxBytes, SIZE), maxAgeSeconds && formatExact(maxAgeSeconds, TIME)]
   return parts.filter(Boolean).join(' · ')
+}
+
+/** Without separators, as the form takes it. @param {number | string} maxMessages @returns {string} */
+export function messageLimit(maxMessages) {
+  return `${maxMessages} ${maxMessages === 1 ? 'message' : 'messages'}`
 }
 
 /** The label and text of everything that is set. @param {Settings} settings @returns {[string, string][]} */
@@ -87,9 +92,10 @@ function valueOf({key, label, example, choices, isName, units, unset, control}) 
   if (!control.required && !control.value.trim()) return undefined
   if (unset === 'never' && /^ *never *$/i.test(control.value)) return null
 
-  const meanings = ambiguousMeanings(control.value, units)
-  const value = parseAmount(control.value, units)
-  if (!meanings && Number.isSafeInteger(value)) return value
+  const amount = units ? control.value : control.value.replace(/messages?\s*$/i, '')
+  const meanings = ambiguousMeanings(amount, units)
+  const value = parseAmount(amount, units)
+  if (!meanings && !Number.isNaN(value)) return value
 
   control.focus()
   if (meanings) throw new Error(`“${label}”: ${control.value.trim()} could mean ${meanings.join(' or ')}. Write the one that you mean.`)

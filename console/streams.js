@@ -7,6 +7,7 @@ import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
 import {revokeButton} from './revoke.js'
 import {table} from './table.js'
+import {isUp} from './topology.js'
 
 const PAGE = 50
 
@@ -40,7 +41,11 @@ export function streamsView() {
   const query = () => Object.fromEntries(Object.entries(filters).filter(([, value]) => value))
   const list = pages('streams', PAGE, () => ['/cluster/streams', query()], (page) => {
     setChildren(missing, missingText(page.unanswered))
-    streams.show(page.streams, sample.now, Object.keys(query()).length > 0 ? 'No stream matches.' : 'No streams are open.')
+    const none = Object.keys(query()).length > 0 ? 'No stream matches' : 'No streams are open'
+    streams.show(page.streams, sample.now, page.unanswered.length > 0 ? `${none} on the nodes that answered.` : `${none}.`)
+  }, () => {
+    setChildren(missing)
+    streams.show([])
   })
 
   function filterBy(change) {
@@ -51,7 +56,7 @@ export function streamsView() {
   }
 
   function showCounts({cluster, load, nodeLoads}) {
-    setChildren(summary, `${plural(load.streams, 'stream')} in the cluster`)
+    setChildren(summary, `${plural(load.streams, 'stream')} ${cluster.nodes.every(isUp) ? 'in the cluster' : 'on reachable nodes'}`)
     nodeTabs.show([{id: '', ...load}, ...cluster.nodes.map(({id}) => ({id, ...nodeLoads[id]}))], ({id}) => id)
   }
 
@@ -91,7 +96,7 @@ export function streamsTable(...moreColumns) {
   ], ({node, id}) => `${node}-${id}`)
   return {
     element,
-    /** @param {object[]} streams @param {number} now By a node's clock. @param {string} emptyText */
+    /** @param {object[]} streams @param {number} now By a node's clock. @param {string} [emptyText] */
     show: (streams, now, emptyText) => show(streams.map((stream) => ({...stream, now})), emptyText),
   }
 }

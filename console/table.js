@@ -37,7 +37,7 @@ export function table(label, columns, keyOf) {
     show(newItems, emptyText) {
       items = newItems
       setAttributes(grid, {hidden: items.length === 0})
-      setAttributes(empty, {hidden: items.length > 0})
+      setAttributes(empty, {hidden: items.length > 0 || !emptyText})
       setChildren(empty, emptyText)
       draw(sorted)
     },

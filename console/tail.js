@@ -14,8 +14,11 @@ const RETRY_MS = 1_000
 export async function follow(name, start, signal, handlers) {
   let lastEventId
   while (!signal.aborted) {
+    const attempt = new AbortController()
+    signal.addEventListener('abort', () => attempt.abort(), {signal: attempt.signal})
+    session.nodes.addEventListener('lost', () => attempt.abort(), {signal: attempt.signal})
     try {
-      for await (const event of events(streamUrl(name, start), {signal, lastEventId})) {
+      for await (const event of events(streamUrl(name, start), {signal: attempt.signal, lastEventId})) {
         if (signal.aborted) return
         lastEventId = event.id ?? lastEventId
         if (event.event === 'repl.ready') handlers.state('live')
@@ -24,6 +27,8 @@ export async function follow(name, start, signal, handlers) {
     } catch (error) {
       if (signal.aborted) return
       if (error instanceof RefusedError && error.status < 500) return handlers.state('refused', error.message)
+    } finally {
+      attempt.abort()
     }
     if (signal.aborted) return
     handlers.state('reconnecting')

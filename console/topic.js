@@ -1,17 +1,18 @@
 // One topic: its metrics, messages, settings, policy (defaults by name pattern) and presence members.
 
-import {RefusedError, request, topicPath} from './api.js'
+import {request, topicPath} from './api.js'
 import {button, heading, highlightJson, panel, tabs, tile, userLink, userText} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
 import {confirmed, dialog} from './form.js'
-import {TIME, bytes, count, dateTime, exactMessages, formatExact, plural, rate} from './format.js'
+import {SIZE, TIME, bytes, count, dateTime, exactMessages, formatExact, plural, rate} from './format.js'
+import {jsonField, jsonItems, stringifySettings} from './json.js'
 import {messagesPanel} from './messages.js'
 import {pages} from './pages.js'
 import {policyPanel} from './policies.js'
 import {publishPanel} from './publish.js'
 import {revokeButton} from './revoke.js'
 import {rates} from './series.js'
-import {settingsFields, settingsList} from './settings.js'
+import {messageLimit, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 import {countOlder} from './tail.js'
 import {createTopic} from './topics.js'
@@ -33,7 +34,7 @@ export function topicView(name) {
   const tiles = ['Messages / s', 'Retained', 'Size', 'Streams'].map((label) => tile(label))
   const [rateTile, retainedTile, sizeTile, streamsTile] = tiles
   const stats = h('dl', {class: 'tiles'}, ...tiles.map(({element}) => element))
-  const publish = publishPanel(name)
+  const publish = publishPanel(name, () => topic?.retention.maxMessages > 0)
   const messages = messagesPanel(name, publish.fill)
   const [policy, members, currentSettings] = [policyPanel(name), membersPanel(path), h('div')]
   const create = button('Create…', () => createTopic(name), {class: 'primary', hidden: true})
@@ -41,16 +42,17 @@ export function topicView(name) {
   const edit = button('Edit settings…', () => editTopic(topic, show), {hidden: true})
   const settings = h('div', {class: 'halves'}, panel('Settings', edit, currentSettings), policy.element)
 
-  function show(newest) {
+  /** @param {Topic} [newest] @param {string} [absence] Why there is no topic, if that is known. */
+  function show(newest, absence = '') {
     topic = newest
     for (const element of [stats, remove, edit]) setAttributes(element, {hidden: !topic})
-    setAttributes(create, {hidden: Boolean(topic)})
+    setAttributes(create, {hidden: !absence})
     setChildren(currentSettings, topic && settingsList(topic))
     // A topic has `ended` once a final message has closed it.
-    setChildren(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
+    setChildren(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : absence)
     if (!topic) return
-    retainedTile.show(count(topic.messages), `of ${plural(topic.retention.maxMessages, 'message')}`)
-    sizeTile.show(bytes(topic.bytes), `of ${bytes(topic.retention.maxBytes)}`)
+    retainedTile.show(count(topic.messages), `of ${messageLimit(topic.retention.maxMessages)}`)
+    sizeTile.show(bytes(topic.bytes), `of ${formatExact(topic.retention.maxBytes, SIZE)}`)
   }
 
   function refreshSection() {
@@ -82,23 +84,27 @@ export function topicView(name) {
     async update({cluster, topics, topicCount, timeMs}) {
       let newest = topics.find((each) => each.name === name)
       const ownStreams = newest?.subscribers
-      // The node's status samples contain only some of the topics.
-      if (!newest && topicCount > topics.length) {
+      // A status sample contains only some of the topics, and may be older than this one.
+      if (!newest) {
         // One request at a time: a node may wait for its leader.
         if (isLoading) return
         isLoading = true
         newest = await request('GET', path).catch((error) => (error.status === 404 ? undefined : error))
         isLoading = false
       }
-      setChildren(feedback, newest instanceof RefusedError && newest.message)
-      if (newest instanceof Error) return refreshSection()
+      const error = newest instanceof Error && newest
+      setChildren(feedback, error && error.message)
+      messages.update(cluster, newest)
 
-      if (newest) {
+      if (newest && !error) {
         rateTile.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in total`)
         countStreams(cluster.node, ownStreams)
       }
       readAt = timeMs
-      show(newest)
+      // The node also answers 404 for a topic that the operator has no permission for.
+      const absence = topicCount > topics.length ? 'This topic does not exist, or you may not read it.' : 'This topic does not exist.'
+      if (error) show()
+      else show(newest, newest ? '' : absence)
       refreshSection()
     },
   }
@@ -109,19 +115,28 @@ function membersPanel(path) {
   const members = table('Members', [
     {name: 'User', kind: 'long', cell: ({id}) => userLink(id)},
     {name: 'Joined', cell: ({since}) => dateTime(Date.parse(since))},
-    {name: 'Data', kind: 'long', cell: ({data}) => (data ? h('code', {}, highlightJson(JSON.stringify(data))) : '–')},
+    {name: 'Data', kind: 'long', cell: ({data}) => (data ? h('code', {}, highlightJson(data)) : '–')},
     {name: 'Actions', kind: 'actions', cell: ({id}) => revokeButton(id)},
   ], ({id}) => id)
-  const list = pages('members', MEMBERS_PAGE, () => [`${path}/presence`, {}], (page) => {
+  const list = pages('members', MEMBERS_PAGE, () => [`${path}/presence`, {}], show, clear)
+
+  function show(page, {text}) {
+    const data = jsonItems(jsonField(text, 'members')).map((member) => jsonField(member, 'data'))
     setChildren(counter, plural(page.count, 'member'))
-    members.show(page.members, 'Nobody is here. Users are members while they subscribe to this topic by name.')
-  })
+    members.show(page.members.map((member, n) => ({...member, data: data[n]})), 'Nobody is here. Users are members while they subscribe to this topic by name.')
+  }
+
+  function clear(reason) {
+    setChildren(counter)
+    members.show([], reason)
+  }
+
   function refresh(topic) {
     if (topic?.presence) return list.refresh()
     list.hide()
-    setChildren(counter)
-    members.show([], 'Presence is off. Turn it on in the settings to see who is subscribed.')
+    clear(topic ? 'Presence is off. Turn it on in the settings to see who is subscribed.' : "The members can't be listed without the topic.")
   }
+
   return {element: panel('Members', counter, members.element, list.element), refresh}
 }
 
@@ -139,7 +154,7 @@ function editTopic(topic, onSuccess) {
       const losses = await lossesOf(await request('GET', path), changes)
       const question = {title: 'Delete messages?', text: `${losses.join(' ')} This can't be undone.`, submitLabel: 'Delete messages'}
       if (losses.length > 0 && !(await confirmed(question))) throw new Error('Nothing was changed.')
-      onSuccess(await request('PATCH', path, {body: JSON.stringify(changes)}))
+      onSuccess(await request('PATCH', path, stringifySettings(changes)))
     },
   })
 }
@@ -156,16 +171,16 @@ async function lossesOf(topic, {retention: {maxMessages, maxBytes, maxAgeSeconds
   const losses = []
 
   if (maxMessages < topic.messages) losses.push(`“Max messages” deletes ${share(topic.messages - maxMessages)}.`)
-  if (maxBytes < topic.bytes) losses.push(`“Max size” deletes the oldest of ${all}, until their ${bytes(topic.bytes)} fit into ${bytes(maxBytes)}.`)
+  if (maxBytes < topic.bytes) losses.push(`“Max size” deletes the oldest of ${all}, until their ${bytes(topic.bytes)} fit into ${formatExact(maxBytes, SIZE)}.`)
 
   // The node rejects an age of 0.
-  if (maxAgeSeconds > 0 && maxAgeSeconds < topic.retention.maxAgeSeconds) {
+  if (maxAgeSeconds > 0 && maxAgeSeconds < Number(topic.retention.maxAgeSeconds)) {
     const older = await countOlder(topic, maxAgeSeconds).catch(() => undefined)
     if (older === undefined) losses.push(`“Max age” deletes those of ${all} that are older than ${formatExact(maxAgeSeconds, TIME)}.`)
     if (older > 0) losses.push(`“Max age” deletes ${share(older)}.`)
   }
 
-  if (expireAfterSeconds && expireAfterSeconds < (topic.expireAfterSeconds ?? Infinity)) {
+  if (expireAfterSeconds && expireAfterSeconds < Number(topic.expireAfterSeconds ?? Infinity)) {
     losses.push(`The topic is deleted with its ${all} once it has been idle for ${formatExact(expireAfterSeconds, TIME)}.`)
   }
   return losses

@@ -5,6 +5,7 @@ import {badge, button, heading, meter, tabs, topicHref, topicLink} from './compo
 import {h, setChildren} from './dom.js'
 import {dialog, field, input, nameIn} from './form.js'
 import {bytes, count, plural, rate} from './format.js'
+import {stringifySettings} from './json.js'
 import {pages} from './pages.js'
 import {policiesPanel} from './policies.js'
 import {rates} from './series.js'
@@ -47,7 +48,7 @@ export function topicsView() {
   const filter = input({type: 'search', 'aria-label': 'Filter by name', placeholder: 'Filter by name', oninput: search})
   const summary = h('p', {class: 'summary', role: 'status'})
   const rows = table('Topics', COLUMNS, ({name}) => name)
-  const list = pages('topics', PAGE, () => ['/topics', {prefix: query}], showPage)
+  const list = pages('topics', PAGE, () => ['/topics', {prefix: query}], showPage, clearPage)
   const policies = policiesPanel()
   const content = [
     heading('Topics', summary, button('New topic…', () => createTopic(), {class: 'primary'})),
@@ -82,7 +83,7 @@ export function topicsView() {
   }
 
   /** Pages contain no rates. They are computed from the previous load. */
-  function showPage(page, isSinglePage, pageQuery) {
+  function showPage(page, {isSinglePage, query: pageQuery}) {
     const at = performance.now()
     perSecond = rates(topics, page.topics, (at - pagedAt) / 1000)
     pagedAt = at
@@ -93,6 +94,12 @@ export function topicsView() {
     draw()
   }
 
+  function clearPage() {
+    topics = []
+    setChildren(summary)
+    rows.show([])
+  }
+
   /** Apart from the list, and one request at a time: it may wait for nodes that are down. */
   async function countStreams(pageQuery = []) {
     if (isCounting) return
@@ -100,7 +107,7 @@ export function topicsView() {
     const page = await request('GET', `/topics?${new URLSearchParams([...pageQuery, ['count', 'cluster']])}`).catch(() => undefined)
     isCounting = false
     streams = new Map(page?.topics.map(({name, clusterSubscribers}) => [name, clusterSubscribers]))
-    draw()
+    if (topics.length > 0) draw()
   }
 
   /** The cluster's count needs a permission for the topic, and all nodes. A sample's node is known, but a page's is not. */
@@ -141,7 +148,7 @@ export function createTopic(suggested) {
     fields: [field('Name', name), settings.element],
     submitLabel: 'Create',
     async action() {
-      const topic = await request('POST', '/topics', {body: JSON.stringify({name: nameIn(name), ...settings.read()})})
+      const topic = await request('POST', '/topics', stringifySettings({name: nameIn(name), ...settings.read()}))
       location.hash = topicHref(topic.name)
     },
   })

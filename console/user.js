@@ -8,6 +8,7 @@ import {field, input, nameIn} from './form.js'
 import {dateTime, inLocalTime, plural} from './format.js'
 import {statusIcon} from './health.js'
 import {revokeButton} from './revoke.js'
+import {unquoted} from './search.js'
 import {streamsTable} from './streams.js'
 
 /** Longer than a sample's second, since each request asks all nodes. */
@@ -49,6 +50,7 @@ export function userView() {
   /** @param {Event} event */
   function ask(event) {
     event.preventDefault()
+    message.value = unquoted(message.value)
     question = new URLSearchParams([user, message, topic].map((control) => [control.name, nameIn(control)]).filter(([, value]) => value))
     history.pushState(null, '', `#/users?${question}`)
     report.hide()
@@ -64,7 +66,8 @@ export function userView() {
     if (asked !== question) return
     refreshAt = performance.now() + REFRESH_MS
     setChildren(feedback, response instanceof Error && response.message)
-    if (!(response instanceof Error)) report.show(response, now, [...asked.values()].join())
+    if (response instanceof Error) report.hide()
+    else report.show(response, now, [...asked.values()].join())
   }
 
   return {

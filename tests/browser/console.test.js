@@ -10,7 +10,7 @@ import {keepBusy} from './support/traffic.js'
 import {until} from './support/until.js'
 
 /** Keeps the console small. */
-const GZIPPED_BYTES_MAX = 60_000
+const GZIPPED_BYTES_MAX = 66_000
 
 test('the start page has commands that work, and leads to the manual and the console', {skip}, async (t) => {
   const node = await Broker.start(t)

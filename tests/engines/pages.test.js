@@ -67,7 +67,7 @@ testInEachEngine("the console's live view shows the last message of each burst",
   const node = await Broker.start(t, ...QUIET_NODE)
   await node.create('news')
   const tab = await browser.open(`${node.url}/console#/topics/news`)
-  await until('the live view', () => tab.evaluate(() => document.querySelector('.tail')?.dataset.empty === 'No messages so far.'))
+  await until('the live view', () => tab.evaluate(() => document.querySelector('.tail')?.dataset.empty === 'No messages are retained.'))
   // A busy page gets several chunks at once.
   await tab.evaluate(() => {
     setInterval(() => {

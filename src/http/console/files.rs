@@ -38,6 +38,7 @@ pub(super) const FILES: &[File] = &[
     console_file!("publish.js", JAVASCRIPT),
     console_file!("revocations.js", JAVASCRIPT),
     console_file!("revoke.js", JAVASCRIPT),
+    console_file!("search.js", JAVASCRIPT),
     console_file!("series.js", JAVASCRIPT),
     console_file!("settings.js", JAVASCRIPT),
     console_file!("streams.js", JAVASCRIPT),
