@@ -255,7 +255,9 @@ test('the list of messages is not called live while its node hangs or has no lea
   await status('live').waitFor()
 
   await others.find((node) => node !== survivor).kill()
-  await status('no writes').waitFor()
+  await expectText(page, 'Nothing can be written.')
+  // A node without a leader keeps an open stream, but refuses a new one.
+  assert.match(await status(/^(live|reconnecting|no writes)$/).textContent(), /reconnecting|no writes/)
   await page.getByRole('link', {name: 'Streams'}).click()
   await expectText(page, 'No streams are open on the nodes that answered.')
   await expectText(page, /streams? on reachable nodes/)
