@@ -13,8 +13,11 @@ mod pacer;
 #[cfg_attr(any(not(target_os = "linux"), feature = "fallbacks"), path = "fallbacks.rs")]
 mod system;
 
-use std::env;
 use std::path::PathBuf;
+use std::{env, io};
+
+use socket2::SockRef;
+use tokio::net::TcpSocket;
 
 pub(crate) use self::cpu_time::{process_cpu_time, thread_cpu_time};
 pub(crate) use self::pacer::{PacedWriter, Pacer, STEP_BYTES_MAX};
@@ -25,4 +28,11 @@ pub(crate) use self::system::*;
 pub(crate) fn temp_dir_for_socket(socket: &str) -> PathBuf {
     let preferred = env::temp_dir();
     if preferred.join(socket).as_os_str().len() <= SOCKET_PATH_BYTES_MAX { preferred } else { PathBuf::from("/tmp") }
+}
+
+/// An IPv6 socket that also accepts IPv4, whatever the system's default is (`net.ipv6.bindv6only` on Linux).
+pub(crate) fn dual_stack_socket() -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v6()?;
+    SockRef::from(&socket).set_only_v6(false)?;
+    Ok(socket)
 }

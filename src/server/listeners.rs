@@ -5,12 +5,12 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::io::Errno;
-use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
 use tracing::info;
 
 use super::RunError;
 use crate::config::Config;
+use crate::platform::dual_stack_socket;
 
 /// Connections that wait to be accepted, limited by the kernel to `net.core.somaxconn`. When a node dies, its subscribers
 /// reconnect to the others all at once, and those that don't fit into the queue retry after 1, 3, 7 … seconds.
@@ -85,11 +85,4 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
-}
-
-/// An IPv6 socket that also accepts IPv4, whatever `net.ipv6.bindv6only` says.
-fn dual_stack_socket() -> io::Result<TcpSocket> {
-    let socket = TcpSocket::new_v6()?;
-    SockRef::from(&socket).set_only_v6(false)?;
-    Ok(socket)
 }
