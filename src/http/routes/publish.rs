@@ -323,28 +323,26 @@ pub(super) fn check_line_length(line: &[u8], message_bytes_max: usize) -> Result
 
 /// The messages of a batch, each with the number of its line.
 pub(crate) fn parse_batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize, NewMessage)>, Problem> {
-    parse_messages(numbered_lines(text)?, message_bytes_max)
-}
-
-/// Parses the numbered messages of one topic, of which there is at least one.
-pub(super) fn parse_messages<'a>(
-    lines: impl IntoIterator<Item = (usize, &'a [u8])>,
-    message_bytes_max: usize,
-) -> Result<Vec<(usize, NewMessage)>, Problem> {
     let parse = |(number, line): (usize, &[u8])| {
         let message = check_line_length(line, message_bytes_max).and_then(|()| parse_message(line, None));
         Ok((number, message.map_err(|problem| problem.at_line(number))?))
     };
-    let messages: Vec<_> = lines.into_iter().map(parse).collect::<Result<_, Problem>>()?;
-
-    if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
-        return Err(Problem::new(
-            ErrorCode::InvalidBody,
-            "Only the last message can have `end`, which closes the topic.",
-        )
-        .at_line(*number));
-    }
+    let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
+    check_only_last_ends(messages.iter().map(|(number, message)| (*number, message)))?;
     Ok(messages)
+}
+
+/// Checks the messages of one topic, each with the number of its line.
+pub(super) fn check_only_last_ends<'a>(
+    mut messages: impl Iterator<Item = (usize, &'a NewMessage)>,
+) -> Result<(), Problem> {
+    if let Some((number, _)) = messages.find(|(_, message)| message.end)
+        && messages.next().is_some()
+    {
+        let detail = "Only the last message can have `end`, which closes the topic.";
+        return Err(Problem::new(ErrorCode::InvalidBody, detail).at_line(number));
+    }
+    Ok(())
 }
 
 pub(crate) fn parse_message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMessage, Problem> {

@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
 use super::publish::{self, BATCH_LINES_MAX, MessageBody, Publish};
+use crate::api::Object;
 use crate::api::messages::BatchMessage;
 use crate::api::topics::TopicNameSchema;
 use crate::auth::Action;
@@ -35,12 +36,19 @@ pub(crate) struct PublishBody<'a> {
     topic: Cow<'a, str>,
     #[serde(borrow)]
     #[schema(value_type = Vec<MessageBody<'static>>, min_items = 1)]
-    messages: Vec<&'a RawValue>,
+    messages: Vec<Object<MessageBody<'a>>>,
     /// For a retry: the milliseconds since the first attempt, as in the query of the topic's route.
     age_ms: Option<u64>,
     /// The writer seq of the first message, as in the query of the topic's route.
     #[schema(value_type = Option<u64>, minimum = 1)]
     writer_seq: Option<NonZeroU64>,
+}
+
+/// The texts of a line's messages.
+#[derive(Deserialize)]
+struct MessageTexts<'a> {
+    #[serde(borrow)]
+    messages: Vec<&'a RawValue>,
 }
 
 /// The outcomes of separate publishes.
@@ -120,11 +128,12 @@ pub(crate) fn parse_lines(
     message_bytes_max: usize,
     arrived: Instant,
 ) -> Result<Vec<Result<Publish, Problem>>, Problem> {
-    let mut publishes = Vec::new();
-    let mut topics = HashSet::new();
+    let lines = publish::numbered_lines(text)?;
+    let mut publishes = Vec::with_capacity(lines.len());
+    let mut topics = HashSet::with_capacity(lines.len());
     let mut message_count = 0;
 
-    for (number, line) in publish::numbered_lines(text)? {
+    for (number, line) in lines {
         let body = body::parse::<PublishBody<'_>>(line).map_err(|problem| problem.at_line(number));
         message_count += body.as_ref().map_or(0, |body| body.messages.len());
         if message_count > BATCH_LINES_MAX {
@@ -136,24 +145,38 @@ pub(crate) fn parse_lines(
                 let detail = "An earlier line has this topic. Put all messages of a topic into one line.";
                 return Err(Problem::new(ErrorCode::InvalidBody, detail).at_line(number));
             }
-            body.into_publish(number, message_bytes_max, arrived)
+            check_message_lengths(line, message_bytes_max).map_err(|problem| problem.at_line(number))?;
+            body.into_publish(number, arrived)
         }));
     }
     Ok(publishes)
 }
 
+fn check_message_lengths(line: &[u8], message_bytes_max: usize) -> Result<(), Problem> {
+    // Few lines are long enough to be worth a second parse.
+    if line.len() <= message_bytes_max {
+        return Ok(());
+    }
+    let MessageTexts { messages } = body::parse(line)?;
+    messages.iter().try_for_each(|text| publish::check_line_length(text.get().as_bytes(), message_bytes_max))
+}
+
 impl PublishBody<'_> {
-    fn into_publish(self, line: usize, message_bytes_max: usize, arrived: Instant) -> Result<Publish, Problem> {
+    fn into_publish(self, line: usize, arrived: Instant) -> Result<Publish, Problem> {
         let topic = TopicName::parse(&self.topic)?;
         if self.messages.is_empty() {
             return Err(Problem::new(ErrorCode::InvalidBody, "Send at least one message in `messages`.").at_line(line));
         }
 
-        let texts = self.messages.iter().map(|message| (line, message.get().as_bytes()));
-        let messages = publish::parse_messages(texts, message_bytes_max)?;
+        let mut messages = Vec::with_capacity(self.messages.len());
+        for Object(message) in self.messages {
+            messages.push(message.into_message(None).map_err(|problem| problem.at_line(line))?);
+        }
+        publish::check_only_last_ends(messages.iter().map(|message| (line, message)))?;
+
         Ok(Publish {
             topic,
-            messages: messages.into_iter().map(|(_, message)| message).collect(),
+            messages,
             line_numbers: Vec::new(),
             age: self.age_ms.map(|millis| (Duration::from_millis(millis), arrived)),
             first_writer_seq: self.writer_seq.map(|number| WriterSeq::new(number.get())),

@@ -26,7 +26,8 @@ fn outcomes(response: &TestResponse) -> Value {
 
 #[tokio::test]
 async fn a_rejected_line_stores_nothing_and_does_not_affect_the_others() {
-    let api = Api::with_topics(&["first", "last", "keyed", "ended", "large", "invalid", "empty", "early-end"]).await;
+    let api =
+        Api::with_topics(&["first", "last", "keyed", "ended", "large", "invalid", "empty", "early-end", "long"]).await;
     api.post("/topics/keyed", r#"{"value":0,"key":"k"}"#).await;
     api.post("/topics/ended", r#"{"value":0,"end":true}"#).await;
     let after_valid = |topic: &str, message: Value| json!({ "topic": topic, "messages": [{ "value": 1 }, message] });
@@ -47,6 +48,7 @@ async fn a_rejected_line_stores_nothing_and_does_not_affect_the_others() {
         ),
         (json!("text"), json!("invalid-body")),
         (to("last"), json!([1])),
+        (json!({ "topic": "long", "messages": vec![json!({ "value": "x".repeat(40_000) }); 2] }), json!([1, 2])),
     ]
     .into_iter()
     .unzip();
