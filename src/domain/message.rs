@@ -75,10 +75,12 @@ impl From<EventType> for String {
 }
 
 /// The headers of a message: a JSON object whose values are strings, exactly as sent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct Headers(JsonText);
+/// Most messages have none, and `None` stands for `{}` without an allocation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "JsonText")]
+pub(crate) struct Headers(Option<JsonText>);
 
+const EMPTY: &str = "{}";
 const JOINED: &str = r#"{"presence":"joined"}"#;
 const LEFT: &str = r#"{"presence":"left"}"#;
 
@@ -113,10 +115,10 @@ impl Headers {
         }
 
         if let Some(subject) = subject {
-            let comma = if text == "{}" { "" } else { "," };
+            let comma = if text == EMPTY { "" } else { "," };
             text.insert_str(text.len() - 1, &format!(r#"{comma}"{}":{}"#, Self::SENDER, serde_json::json!(subject)));
         }
-        Self(JsonText::parse(&text).expect("an object"))
+        Self::from(JsonText::parse(&text).expect("an object"))
     }
 
     fn to_map(&self) -> BTreeMap<String, String> {
@@ -125,7 +127,7 @@ impl Headers {
 
     /// Returns the headers of a final message that ends its topic before the writer has finished.
     pub(crate) fn for_cut(reason: &str) -> Self {
-        Self(JsonText::parse(&serde_json::json!({ Self::CUT: reason }).to_string()).expect("an object"))
+        Self::from(JsonText::parse(&serde_json::json!({ Self::CUT: reason }).to_string()).expect("an object"))
     }
 
     /// Returns why the topic ended early, if these headers were created by [`Self::for_cut`].
@@ -143,7 +145,7 @@ impl Headers {
 
     /// The headers of the message that records a presence join or leave in the Mercure hub's topic.
     pub(crate) fn for_presence_change(is_present: bool) -> Self {
-        Self(JsonText::parse(if is_present { JOINED } else { LEFT }).expect("an object"))
+        Self::from(JsonText::parse(if is_present { JOINED } else { LEFT }).expect("an object"))
     }
 
     /// The inverse of [`Self::for_presence_change`]. `None` for other headers.
@@ -159,17 +161,23 @@ impl Headers {
     /// Not an object, or one of its values is not a string.
     pub(crate) fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, HeadersError> {
         serde_json::from_str::<BTreeMap<String, String>>(value.get()).map_err(|_| HeadersError::NotStrings)?;
-        Ok(Self(JsonText::from_raw(value)?))
+        Ok(Self::from(JsonText::from_raw(value)?))
     }
 
     pub(crate) fn as_str(&self) -> &str {
-        self.0.as_str()
+        self.0.as_ref().map_or(EMPTY, JsonText::as_str)
     }
 }
 
-impl Default for Headers {
-    fn default() -> Self {
-        Self(JsonText::parse("{}").expect("an object"))
+impl From<JsonText> for Headers {
+    fn from(text: JsonText) -> Self {
+        Self((text.as_str() != EMPTY).then_some(text))
+    }
+}
+
+impl Serialize for Headers {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
     }
 }
 

@@ -2,7 +2,6 @@
 //! can name the users and topics that fill it. The nodes exchange their counts only while there is such a warning.
 
 use std::collections::BTreeSet;
-use std::slice;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::consensus::Consensus;
 use crate::control::ClusterState;
-use crate::domain::{NewMessage, TopicName};
+use crate::domain::TopicName;
 use crate::health::{Finding, Growth, Ranking};
 use crate::state::TopicMessages;
 
@@ -72,15 +71,11 @@ impl GrowthTracker {
         let mut addition = WriteGrowth::default();
         self.consensus.replica().read(|machine| {
             for &(topic, messages) in parts {
-                let retention = machine.topic_info(topic).map(|topic| topic.settings.retention);
-                if retention.is_none() {
+                if !machine.has_topic(topic) {
                     addition.created_topics.insert(topic.clone());
                 }
-                if retention.is_none_or(|retention| !retention.keeps_nothing()) {
-                    let new = messages
-                        .iter()
-                        .filter(|message| !machine.has_idempotency_keys(topic, slice::from_ref(message)));
-                    addition.stored_bytes.push((topic.clone(), new.map(NewMessage::size_bytes).sum()));
+                if let Some(bytes) = machine.new_message_bytes(topic, messages) {
+                    addition.stored_bytes.push((topic.clone(), bytes));
                 }
             }
         });

@@ -10,6 +10,10 @@ use crate::domain::{
 };
 use crate::state::{BatchItem, Limits, OutboxRow, PresenceEntry, Ticket, TopicMessages};
 
+/// What a command, and each of its messages, usually adds to the payload: names, keys and settings. Reserving it saves
+/// the encoding from growing its buffer several times.
+const ENCODING_BYTES_USUAL: usize = 96;
+
 /// A change of the state. [`super::encoding`] defines how it is serialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
@@ -121,7 +125,12 @@ pub(crate) enum Command {
 
 impl Command {
     pub(crate) fn encode(&self) -> EncodedCommand {
-        EncodedCommand(self.append_to(vec![self.format().get()]).into())
+        let messages = self.topic_messages().into_iter().flat_map(|(_, messages)| messages);
+        let message_bytes: usize = messages.map(|message| message.size_bytes() + ENCODING_BYTES_USUAL).sum();
+
+        let mut bytes = Vec::with_capacity(ENCODING_BYTES_USUAL + message_bytes);
+        bytes.push(self.format().get());
+        EncodedCommand(self.append_to(bytes).into())
     }
 
     /// Whether the command may be sent again after an unknown outcome.

@@ -246,6 +246,11 @@ impl Topic {
         }
     }
 
+    /// Whether the topic retains the idempotency key of a message, even if it has expired.
+    pub(in crate::state) fn has_key_of(&self, message: &NewMessage) -> bool {
+        message.key.as_ref().is_some_and(|(key, _)| self.keys.find(key).is_some())
+    }
+
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
         let expiry = self.settings.expiry;
         let expiry_set_at =
