@@ -24,6 +24,12 @@ from ._shared_request import Miss, Result, SharedRequest, size_of
 PAUSE_MIN = 5.0
 PAUSE_MAX = 300.0
 
+# Many pipes linger for longer: 1 ms for every five of them, up to this many seconds. Fewer requests then carry their
+# tokens, which saves CPU time in the process and in the node. A pipe begins to linger only when its previous request
+# is complete, so that adds to its delay.
+EXTRA_LINGER_MAX = 0.02
+PIPES_PER_EXTRA_MS = 5
+
 # How many seconds a call without a retry timeout waits for a shared request. Timers can't be infinite.
 WAIT_MAX = 86_400.0
 
@@ -122,6 +128,8 @@ class Sharing:
         stopwatch = Stopwatch()
         try:
             await io.sleep(linger)
+            if linger and (extra := _extra_linger(len(self._groups.get(key, ())))):
+                await io.sleep(extra)
         except BaseException:
             share.result = NOT_SENT
             raise
@@ -190,6 +198,10 @@ class Sharing:
             share.settle(result)
         # Breaks the reference cycle, which would leave every message to the garbage collector and its long pauses.
         flight.waiting.clear()
+
+
+def _extra_linger(pipes: int) -> float:
+    return min(pipes // PIPES_PER_EXTRA_MS / 1000, EXTRA_LINGER_MAX)
 
 
 def _has_worked(results: list[Result]) -> bool:
