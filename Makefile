@@ -67,7 +67,7 @@ verify-core: ## Run what CI runs after `make check` and `make test`: the other t
 test-released: ## Run the tests of the last release, unedited, against today's binary and clients
 	@CORE_ONLY=1 tests/verify/all setup client build old-build $(RELEASED_TESTS)
 
-test-kubernetes: setup client old-build ## Follow docs/kubernetes.md in a real Kubernetes, in namespaces of its own (needs root; 15 minutes)
+test-kubernetes: setup client old-build ## Follow docs/kubernetes.md in a real Kubernetes, in namespaces of its own (needs root; 17 minutes)
 	tests/kubernetes/setup
 	FROM=$(FROM) tests/kubernetes/run $(ARGS)
 
