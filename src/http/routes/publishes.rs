@@ -44,9 +44,11 @@ pub(crate) struct PublishBody<'a> {
     writer_seq: Option<NonZeroU64>,
 }
 
-/// The texts of a line's messages.
+/// A line whose messages are not parsed.
 #[derive(Deserialize)]
-struct MessageTexts<'a> {
+struct Outline<'a> {
+    #[serde(borrow)]
+    topic: Cow<'a, str>,
     #[serde(borrow)]
     messages: Vec<&'a RawValue>,
 }
@@ -134,31 +136,43 @@ pub(crate) fn parse_lines(
     let mut message_count = 0;
 
     for (number, line) in lines {
-        let body = body::parse::<PublishBody<'_>>(line).map_err(|problem| problem.at_line(number));
-        message_count += body.as_ref().map_or(0, |body| body.messages.len());
+        let body = parse_line(line, message_bytes_max);
+
+        // A line with an invalid message still counts, and claims its topic.
+        let topic_and_count = match &body {
+            Ok(body) => Some((body.topic.clone(), body.messages.len())),
+            Err(_) => body::parse(line).ok().map(|Outline { topic, messages }| (topic, messages.len())),
+        };
+        let (topic, count) = topic_and_count.unzip();
+        message_count += count.unwrap_or(0);
         if message_count > BATCH_LINES_MAX {
-            return Err(Problem::new(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} messages.")));
+            return Err(too_many_messages());
         }
 
-        publishes.push(body.and_then(|body| {
-            if !topics.insert(body.topic.clone()) {
-                let detail = "An earlier line has this topic. Put all messages of a topic into one line.";
-                return Err(Problem::new(ErrorCode::InvalidBody, detail).at_line(number));
-            }
-            check_message_lengths(line, message_bytes_max).map_err(|problem| problem.at_line(number))?;
-            body.into_publish(number, arrived)
-        }));
+        publishes.push(if topic.is_some_and(|topic| !topics.insert(topic)) {
+            let detail = "An earlier line has this topic. Put all messages of a topic into one line.";
+            Err(Problem::new(ErrorCode::InvalidBody, detail).at_line(number))
+        } else {
+            body.map_err(|problem| problem.at_line(number)).and_then(|body| body.into_publish(number, arrived))
+        });
     }
     Ok(publishes)
 }
 
-fn check_message_lengths(line: &[u8], message_bytes_max: usize) -> Result<(), Problem> {
-    // Few lines are long enough to be worth a second parse.
-    if line.len() <= message_bytes_max {
-        return Ok(());
+fn parse_line(line: &[u8], message_bytes_max: usize) -> Result<PublishBody<'_>, Problem> {
+    // Few lines are long enough to need these checks, which cost a second parse.
+    if line.len() > message_bytes_max {
+        let Outline { messages, .. } = body::parse(line)?;
+        if messages.len() > BATCH_LINES_MAX {
+            return Err(too_many_messages());
+        }
+        messages.iter().try_for_each(|text| publish::check_line_length(text.get().as_bytes(), message_bytes_max))?;
     }
-    let MessageTexts { messages } = body::parse(line)?;
-    messages.iter().try_for_each(|text| publish::check_line_length(text.get().as_bytes(), message_bytes_max))
+    body::parse(line)
+}
+
+fn too_many_messages() -> Problem {
+    Problem::new(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} messages."))
 }
 
 impl PublishBody<'_> {

@@ -41,6 +41,7 @@ async fn a_rejected_line_stores_nothing_and_does_not_affect_the_others() {
         (after_valid("keyed", json!({ "value": 1, "key": "k" })), json!("key-reused")),
         (after_valid("large", json!({ "value": "x".repeat(70_000) })), json!("too-large")),
         (after_valid("invalid", json!({ "values": 1 })), json!("invalid-body")),
+        (to("invalid"), json!("invalid-body")),
         (json!({ "topic": "empty", "messages": [] }), json!("invalid-body")),
         (
             json!({ "topic": "early-end", "messages": [{ "value": 1, "end": true }, { "value": 2 }] }),
