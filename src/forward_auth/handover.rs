@@ -30,6 +30,9 @@ pub(crate) struct HandoverScope {
 struct Handover<User> {
     /// The sessions with which the next request may arrive.
     keys: Vec<Fingerprint>,
+    /// The cookies that the application has set. A request that has all of them is of the same session, whatever else
+    /// has changed: some load balancers replace a cookie of their own in every response.
+    set_cookies: Vec<Fingerprint>,
     until: Timestamp,
     /// `None` if nobody is signed in.
     user: Option<User>,
@@ -59,16 +62,23 @@ impl Session {
         // A browser doesn't send a cookie back that is for another path or domain, or has expired.
         let all_but_one = updates.keys().map(|ignored| key_after(&|name| name != *ignored));
         let keys = [key_after(&|_| true), key_after(&|_| false)].into_iter().chain(all_but_one).collect();
+        let stored = updates.iter().filter(|(_, value)| !value.is_empty());
+        let set_cookies = stored.map(|(name, value)| cookie_key(scope, name, &[value])).collect();
 
         let expires_at = user.and_then(|user| user.expires_at).unwrap_or(Timestamp::MAX);
-        serde_json::to_string(&Handover { keys, until: expires_at.min(Timestamp::now().plus(LIFETIME)), user }).ok()
+        let until = expires_at.min(Timestamp::now().plus(LIFETIME));
+        serde_json::to_string(&Handover { keys, set_cookies, until, user }).ok()
     }
 
     /// Decodes the user that the previous request has handed over. Returns `None` unless this one has the same session.
     pub(crate) fn take_over(&self, scope: &HandoverScope, handover: &str) -> Option<Option<Arc<Credential>>> {
-        let Handover::<Credential> { keys, until, user } = serde_json::from_str(handover).ok()?;
-        let is_valid = Timestamp::now() < until && keys.contains(&self.handover_key(scope, &self.cookies()));
-        is_valid.then(|| user.map(Arc::new))
+        let Handover::<Credential> { keys, set_cookies, until, user } = serde_json::from_str(handover).ok()?;
+        let cookies = self.cookies();
+        let sent: Vec<_> = cookies.iter().map(|(name, values)| cookie_key(scope, name, values)).collect();
+
+        let has_set_cookies = !set_cookies.is_empty() && set_cookies.iter().all(|cookie| sent.contains(cookie));
+        let is_same_session = has_set_cookies || keys.contains(&self.handover_key(scope, &cookies));
+        (is_same_session && Timestamp::now() < until).then(|| user.map(Arc::new))
     }
 
     fn cookies(&self) -> Cookies<'_> {
@@ -91,6 +101,11 @@ impl Session {
         let others: Vec<_> = others.map(|(name, value)| (name, without_query(value, query))).collect();
         Fingerprint::of(&format!("{series} {cookies:?} {others:?}"))
     }
+}
+
+/// A hash of all values that a cookie has in a request of this series.
+fn cookie_key(scope: &HandoverScope, name: &[u8], values: &[&[u8]]) -> Fingerprint {
+    Fingerprint::of(&format!("{} {name:?} {values:?}", scope.series))
 }
 
 fn without_query<'a>(header: &'a HeaderValue, query: &str) -> &'a [u8] {
@@ -130,6 +145,10 @@ mod tests {
             ("7", "id=ada2; lang=en; refresh=r", true),
             ("7", "lang=en; id=ada2", true),
             ("7", "id=ada1; flash=hi; lang=en", true),
+            ("7", "id=ada2; lang=en; refresh=r; balancer=2", true),
+            ("8", "id=ada2; lang=en; refresh=r; balancer=2", false),
+            ("7", "id=ada2; id=bob1; lang=en; refresh=r", false),
+            ("7", "id=bob1; lang=en; refresh=r", false),
             ("8", "id=ada2; lang=en", false),
             ("7", "id=bob1; lang=en", false),
             ("7", "id=ada2; id=bob1; lang=en", false),

@@ -19,9 +19,10 @@ use axum::routing::{MethodRouter, get};
 
 use self::feed::Sampler;
 use self::files::FILES;
-use super::access::{Admin, Caller};
+use super::access::Admin;
 use super::asset::{Asset, asset};
 use super::body::Json;
+use super::requester::Requester;
 use super::{App, ErrorCode, Origin, Problem};
 use crate::api::feed::History;
 use crate::domain::Timestamp;
@@ -40,14 +41,20 @@ pub(super) const HEADERS: [(HeaderName, &str); 4] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
+pub(super) const FEED_PATH: &str = "/console/feed";
+
 pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     let sampler = Sampler::new();
-    let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Admin| sampler.clone().open(app, &caller);
+    let open = async move |State(app): State<Arc<App>>, requester: Requester, _: Admin| match requester.cookie_redirect
+    {
+        Some(redirect) => redirect.into_response(),
+        None => sampler.clone().open(app, &requester.caller),
+    };
     [
         ("/", get(home)),
         ("/console", get(page)),
         ("/console/", get(page)),
-        ("/console/feed", get(open)),
+        (FEED_PATH, get(open)),
         ("/console/history", get(history)),
         ("/console/{file}", get(file)),
     ]

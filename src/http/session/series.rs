@@ -3,7 +3,7 @@
 //! A proxy may pass a response on only when it is complete, and a cookie that arrives late could undo a sign-out. So a
 //! response that sets cookies ends at once, and the next request of its series stays open in its place:
 //!
-//! - The next poll follows anyway, and its token says where the [handover](crate::node::handovers) is.
+//! - The next poll follows anyway, and its token says which node keeps the handover.
 //! - A browser's stream is redirected to its own URL, with the parameter `handover`. Other clients of streams get the
 //!   cookies with their events, since they may not follow redirects, and their cookies are no browser's.
 
@@ -13,10 +13,12 @@ use axum::http::HeaderValue;
 use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use axum::response::Redirect;
+use serde::{Deserialize, Serialize};
 
 use crate::auth::Credential;
 use crate::domain::NodeId;
 use crate::forward_auth::{AuthResult, HandoverScope, Session};
+use crate::http::console;
 use crate::http::query::Parameters;
 use crate::http::request_kind::RequestKind;
 use crate::node::Node;
@@ -24,6 +26,10 @@ use crate::node::stream::PollToken;
 
 /// What a redirect adds to the query, before the keeper and the id of the series.
 const HANDOVER_PARAMETER: &str = "handover=";
+
+/// Limit on the requests in a row that set cookies. A second one is needed if a handover is of no use, as when another
+/// request of the page has changed the cookies meanwhile. The limit keeps that from going on for ever.
+const RENEWALS_MAX: u8 = 4;
 
 /// Limit on the query and the cookies of a redirect together. By default, nginx answers 502 instead of a response whose
 /// headers exceed 4 KiB (`proxy_buffer_size`).
@@ -38,11 +44,20 @@ pub(super) struct Series {
     id: u64,
     /// The node that keeps a handover for this request, according to its URL.
     keeper: Option<NodeId>,
-    /// Whether the previous request has only just set cookies.
-    follows_cookies: bool,
+    /// How many requests in a row have set cookies just before this one.
+    renewals: u8,
     /// The query of a stream, without its `handover`. `None` for a poll.
     stream_query: Option<String>,
     scope: HandoverScope,
+}
+
+/// What a node keeps for the next request of a series. The count isn't in the URL, because Chromium's `EventSource`
+/// reconnects to the URL of its last redirect.
+#[derive(Serialize, Deserialize)]
+struct Kept {
+    renewals: u8,
+    /// `None` if the session check has failed.
+    handover: Option<String>,
 }
 
 /// What becomes of the cookies that a request's session check has returned.
@@ -52,8 +67,7 @@ pub(super) enum Cookies {
     Set,
     /// A redirect sets them, in place of the stream.
     SetBy(Redirect),
-    /// The previous request has only just set cookies, but its handover was of no use. If this one also ended at once,
-    /// the series could go on without a pause for ever.
+    /// The series has reached [`RENEWALS_MAX`].
     Dropped,
 }
 
@@ -64,8 +78,11 @@ impl Series {
         let is_browser = || parts.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"));
         match RequestKind::of(parts) {
             RequestKind::Poll { .. } => Self::of_poll(query),
-            RequestKind::Stream | RequestKind::RawStream => is_browser().then(|| Self::of_stream(query)),
-            RequestKind::BufferingCheck | RequestKind::HubStream | RequestKind::Other => None,
+            RequestKind::Other if parts.uri.path() != console::FEED_PATH => None,
+            RequestKind::Stream | RequestKind::RawStream | RequestKind::Other => {
+                is_browser().then(|| Self::of_stream(query))
+            }
+            RequestKind::BufferingCheck | RequestKind::HubStream => None,
         }
     }
 
@@ -74,7 +91,7 @@ impl Series {
         let PollToken { series: id, handover_keeper: keeper, .. } = parameters.take_one("poll").ok()??.parse().ok()?;
         let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
         let scope = HandoverScope { series: format!("{id} {selection:?}"), query: query.to_owned() };
-        Some(Self { id, keeper, follows_cookies: keeper.is_some(), stream_query: None, scope })
+        Some(Self { id, keeper, renewals: 0, stream_query: None, scope })
     }
 
     fn of_stream(query: &str) -> Self {
@@ -85,12 +102,11 @@ impl Series {
             Some((NodeId::new(keeper.parse().ok()?), id.parse().ok()?))
         });
         let (keeper, id) = previous.unzip();
-        let id = id.unwrap_or_else(|| fastrand::u64(..));
+        let id = id.unwrap_or_else(PollToken::new_series);
 
         let stream_query = others.join("&");
         let scope = HandoverScope { series: format!("{id} {stream_query}"), query: query.to_owned() };
-        // Chromium's `EventSource` reconnects to the URL of its last redirect, so the URL alone shows nothing.
-        Self { id, keeper, follows_cookies: false, stream_query: Some(stream_query), scope }
+        Self { id, keeper, renewals: 0, stream_query: Some(stream_query), scope }
     }
 
     /// If this is a poll, returns what it has in common with the others of its series.
@@ -100,9 +116,10 @@ impl Series {
 
     /// Returns the result of the previous request's session check, if it was handed over to this `session`.
     pub(super) async fn take_over(&mut self, node: &Node, session: &Session) -> Option<Option<Arc<Credential>>> {
-        let handover = Box::pin(node.take_handover(self.keeper?, self.id)).await?;
-        self.follows_cookies = true;
-        session.take_over(&self.scope, &handover)
+        let kept = Box::pin(node.take_handover(self.keeper?, self.id)).await?;
+        let Kept { renewals, handover } = serde_json::from_str(&kept).ok()?;
+        self.renewals = renewals;
+        session.take_over(&self.scope, &handover?)
     }
 
     /// Hands `user` over to the next request, if this one is to end at once to set the `cookies`.
@@ -113,16 +130,18 @@ impl Series {
         user: &AuthResult,
         cookies: &[HeaderValue],
     ) -> Cookies {
-        if self.follows_cookies {
+        if self.renewals >= RENEWALS_MAX {
             return Cookies::Dropped;
         }
         if self.stream_query.as_ref().is_some_and(|query| !fits_in_redirect(query, cookies)) {
             return Cookies::Set;
         }
 
-        // Even an empty handover tells the next request that it follows cookies.
         let handover = user.as_ref().ok().and_then(|user| session.hand_over(&self.scope, user.as_deref(), cookies));
-        let keeper = node.keep_handover(self.id, handover.unwrap_or_default());
+        // An application that fails gets only the one further call that the next request needs.
+        let renewals = if handover.is_some() { self.renewals + 1 } else { RENEWALS_MAX };
+        let kept = serde_json::to_string(&Kept { renewals, handover }).expect("plain fields");
+        let keeper = node.keep_handover(self.id, kept);
         match &self.stream_query {
             Some(query) => Cookies::SetBy(self.redirect(query, keeper)),
             None => Cookies::Set,

@@ -72,6 +72,14 @@ pub(super) struct Poll {
     handover_keeper: Option<NodeId>,
 }
 
+impl PollToken {
+    /// The id of a new series. Others must not guess it, since it protects the series' handovers.
+    pub(crate) fn new_series() -> u64 {
+        let random = getrandom::u64().expect("the operating system has random bytes");
+        POLL_SERIES.start + random % (POLL_SERIES.end - POLL_SERIES.start)
+    }
+}
+
 impl Poll {
     pub(super) fn new(
         node: &Node,
@@ -90,7 +98,7 @@ impl Poll {
             opened,
             deadline: opened + wait,
             previous_token: token,
-            series: token.map_or_else(|| fastrand::u64(POLL_SERIES), |token| token.series),
+            series: token.map_or_else(PollToken::new_series, |token| token.series),
             presence_changes,
             topic_deletion_count,
             may_have_new_deletion: token

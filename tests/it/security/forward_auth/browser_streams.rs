@@ -49,7 +49,7 @@ async fn a_redirect_sets_the_cookie_and_another_node_serves_the_stream_without_a
             path = site.redirected(&path, "session=ada").await;
             assert!(path.starts_with(first) && path.matches("handover").count() == 1, "{path}");
 
-            let stream = site.open_as(BROWSER, 1, &path, "session=new=ada").await;
+            let stream = site.open_as(BROWSER, 1, &path, "balancer=2; session=new=ada").await;
             assert_eq!((status_and_cookie(&stream), site.calls()), ((200, false), calls + 1), "{path}");
         }
     }
@@ -62,15 +62,27 @@ async fn the_next_user_does_not_take_the_stream_of_the_previous_one_over() {
     assert_eq!(site.open_as(BROWSER, 0, &path, "session=bob").await.status(), 403);
 }
 
+/// The application may have invalidated the previous cookie, so losing the new one would sign the user out.
 #[tokio::test]
-async fn a_stream_is_redirected_only_once_even_if_its_handover_is_of_no_use() {
+async fn a_stream_that_can_not_use_its_handover_is_redirected_again_but_not_for_ever() {
     let site = Site::with_rotating_cookie().await;
-    let path = site.redirected(STREAM, "session=ada").await;
-    assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, &path, "other=ada").await), (200, false));
+    let mut path = STREAM.to_owned();
+    for cookie in ["a=ada", "b=ada", "c=ada", "d=ada"] {
+        path = site.redirected(&path, cookie).await;
+    }
+    assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, &path, "e=ada").await), (200, false));
 
     site.force_response(Some((500, "")));
     let path = site.redirected("/sse?topic=public", "session=ada").await;
     assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, &path, "session=new=ada").await), (200, false));
+}
+
+#[tokio::test]
+async fn the_feed_of_the_console_is_redirected_like_a_stream() {
+    let site = Site::start().await;
+    site.application.lock().headers = vec![("set-cookie", "session=new=root")];
+    let path = site.redirected("/console/feed", "session=root").await;
+    assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, &path, "session=new=root").await), (200, false));
 }
 
 #[tokio::test]

@@ -94,6 +94,17 @@ async fn a_poll_that_sets_a_cookie_ends_at_once_and_the_next_one_waits_without_a
     }
 }
 
+#[tokio::test]
+async fn a_poll_whose_handover_is_lost_sets_the_new_cookie() {
+    let site = Site::start().await;
+    site.application.lock().headers = vec![("set-cookie", "session=new=ada"), ("cache-control", "no-store")];
+    let next = next_poll(site.poll(0, "session=ada", "1000000000000.0.0").await).await;
+    drop(site.poll(0, "session=new=ada", &next).await);
+
+    let repeated = site.poll(0, "session=new=ada", &next).await;
+    assert_eq!(repeated.headers()["set-cookie"], "session=new=ada");
+}
+
 /// Reads a poll to its end, and returns its `next`.
 async fn next_poll(response: reqwest::Response) -> String {
     let events = Parser::default().feed(&response.bytes().await.expect("a body"));
