@@ -141,7 +141,7 @@ pub(crate) fn parse_lines(
         // A line with an invalid message still counts, and claims its topic.
         let topic_and_count = match &body {
             Ok(body) => Some((body.topic.clone(), body.messages.len())),
-            Err(_) => body::parse(line).ok().map(|Outline { topic, messages }| (topic, messages.len())),
+            Err(_) => serde_json::from_slice(line).ok().map(|Outline { topic, messages }| (topic, messages.len())),
         };
         let (topic, count) = topic_and_count.unzip();
         message_count += count.unwrap_or(0);

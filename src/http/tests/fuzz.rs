@@ -20,7 +20,7 @@ use crate::http::routes::polling::PollQuery;
 use crate::http::routes::subscribe::{SelectionQuery, StreamQuery};
 use crate::http::routes::tickets::NewTicket;
 use crate::http::routes::topics::TopicsQuery;
-use crate::http::routes::{publish, start_position};
+use crate::http::routes::{publish, publishes, start_position};
 
 fn corpus(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
@@ -74,7 +74,6 @@ fn fuzz_bodies() {
         r#"{"value":{"a":[1,-2.5e3,null,"\ud83d\ude00"]},"type":"paid","headers":{"a":"b"},"key":"k"}"#,
         "{\"value\":1}\n{\"value\":[[[[]]]],\"key\":\"x\"}\n",
         r#"{"name":"orders:1","retention":{"maxMessages":5,"maxBytes":100,"maxAgeSeconds":60},"presence":true}"#,
-        r#"{"topic":"a","messages":[{"value":1,"key":"k"},{"value":null,"end":true}],"ageMs":5,"writerSeq":1}"#,
         // A request for a stream ticket.
         r#"{"topics":["a"],"match":["b:*"],"lifeSeconds":60}"#,
         r#"{"token":"t"}"#,
@@ -83,12 +82,26 @@ fn fuzz_bodies() {
         |input| {
             let _ = (publish::parse_message(input, None), publish::parse_batch(input, 64 * 1024));
             let _ = crate::http::routes::messages::parse_line(input, 64 * 1024);
-            let _ = crate::http::routes::publishes::parse_lines(input, 64 * 1024, tokio::time::Instant::now());
             read_body::<NewTopic>(input);
             read_body::<NewTicket>(input);
             read_body::<NewRevocation>(input);
         },
     );
+}
+
+#[test]
+fn fuzz_separate_publishes() {
+    let texts = [
+        r#"{"topic":"a","messages":[{"value":1,"key":"k"},{"value":null,"end":true}],"ageMs":5,"writerSeq":1}"#,
+        "{\"topic\":\"a\",\"messages\":[{\"value\":1}]}\n{\"topic\":\"a\",\"messages\":[{\"e\":1}]}\n",
+        &"1\n".repeat(200),
+        &"{\"e\":1}\n".repeat(100),
+    ];
+    // Unlike in a batch, every invalid line gets a problem of its own, even a line of two bytes.
+    let target = Target::new("separate publishes", corpus(&texts));
+    Target { alloc_per_input_byte: 1_024, iterations_divisor: 4, ..target }.run(|input| {
+        let _ = publishes::parse_lines(input, 64, tokio::time::Instant::now());
+    });
 }
 
 #[test]
