@@ -2,11 +2,11 @@
 const LINGER_MS = 30
 
 /**
- * Many writers collect for longer: 1 ms for every three of them, up to this limit. Fewer requests then carry their
+ * Many writers collect for longer: 1 ms for every five of them, up to this limit. Fewer requests then carry their
  * tokens, which saves CPU time in the process and in the node.
  */
-const EXTRA_MS_MAX = 30
-const WRITERS_PER_EXTRA_MS = 3
+const EXTRA_MS_MAX = 20
+const WRITERS_PER_EXTRA_MS = 5
 
 /** The writers of a client that are collecting chunks, by their option `lingerMs`. */
 export type Lingerers = Map<number | undefined, Set<Linger>>

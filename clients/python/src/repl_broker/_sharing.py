@@ -25,8 +25,7 @@ PAUSE_MIN = 5.0
 PAUSE_MAX = 300.0
 
 # Many pipes linger for longer: 1 ms for every five of them, up to this many seconds. Fewer requests then carry their
-# tokens, which saves CPU time in the process and in the node. A pipe begins to linger only when its previous request
-# is complete, so that adds to its delay.
+# tokens, which saves CPU time in the process and in the node.
 EXTRA_LINGER_MAX = 0.02
 PIPES_PER_EXTRA_MS = 5
 
