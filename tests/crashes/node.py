@@ -84,13 +84,16 @@ class Node:
 
     def wait_until(self, what, condition):
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while not (result := condition()):
-            if self.process.poll() is not None:
+        while True:
+            # The exit is checked first, since it may be what the condition waits for.
+            has_exited = self.process.poll() is not None
+            if result := condition():
+                return result
+            if has_exited:
                 raise Violation(f"the node has exited before {what}:\n{self.output()}")
             if time.monotonic() > deadline:
                 raise Violation(f"{TIMEOUT_SECONDS} s have passed before {what}:\n{self.output()}")
             time.sleep(0.01)
-        return result
 
     def wait_until_ready(self):
         self.wait_until("it was ready", self.ready_file.exists)
