@@ -15,7 +15,10 @@ use crate::auth::{Credential, Fingerprint};
 use crate::domain::Timestamp;
 
 /// How long the next request may take to arrive.
-const LIFETIME: Duration = Duration::from_secs(10);
+pub(crate) const HANDOVER_LIFETIME: Duration = Duration::from_secs(10);
+
+/// How the name of a cookie begins that says where a handover is kept.
+pub(crate) const HANDOVER_COOKIE_PREFIX: &str = "repl-handover-";
 
 /// The requests between which a handover is valid.
 #[derive(Debug)]
@@ -66,7 +69,7 @@ impl Session {
         let set_cookies = stored.map(|(name, value)| cookie_key(scope, name, &[value])).collect();
 
         let expires_at = user.and_then(|user| user.expires_at).unwrap_or(Timestamp::MAX);
-        let until = expires_at.min(Timestamp::now().plus(LIFETIME));
+        let until = expires_at.min(Timestamp::now().plus(HANDOVER_LIFETIME));
         serde_json::to_string(&Handover { keys, set_cookies, until, user }).ok()
     }
 
@@ -101,6 +104,14 @@ impl Session {
         let others: Vec<_> = others.map(|(name, value)| (name, without_query(value, query))).collect();
         Fingerprint::of(&format!("{series} {cookies:?} {others:?}"))
     }
+}
+
+/// Removes the node's own cookies from a `Cookie` header, since they are no part of a session. Returns `None` if it has no
+/// others.
+pub(super) fn application_cookies(header: &[u8]) -> Option<Vec<u8>> {
+    let is_own = |cookie: &[u8]| cookie.trim_ascii().starts_with(HANDOVER_COOKIE_PREFIX.as_bytes());
+    let others: Vec<_> = header.split(|byte| *byte == b';').filter(|cookie| !is_own(cookie)).collect();
+    (!others.is_empty()).then(|| others.join(&b';').trim_ascii().to_vec())
 }
 
 /// A hash of all values that a cookie has in a request of this series.

@@ -42,7 +42,7 @@ use self::call_thread::CallThread;
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
 pub(crate) use self::deferred::FAILURE_TTL;
-pub(crate) use self::handover::HandoverScope;
+pub(crate) use self::handover::{HANDOVER_COOKIE_PREFIX, HANDOVER_LIFETIME, HandoverScope};
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;
@@ -223,8 +223,14 @@ impl ForwardAuth {
         let mut credentials = HeaderMap::new();
         for name in self.names.iter().filter(|name| headers.contains_key(*name)) {
             let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
-            let joined = values.join(if name == COOKIE { "; " } else { ", " }.as_bytes());
-            credentials.insert(name, HeaderValue::from_bytes(&joined).expect("made of header values"));
+            let joined = if name == COOKIE {
+                handover::application_cookies(&values.join(b"; ".as_slice()))
+            } else {
+                Some(values.join(b", ".as_slice()))
+            };
+            if let Some(joined) = joined {
+                credentials.insert(name, HeaderValue::from_bytes(&joined).expect("made of header values"));
+            }
         }
         credentials
     }

@@ -33,11 +33,11 @@ async function startApplication(t) {
   return {site, node, received, publish, revoke}
 }
 
-/** A proxy that serves the node below `/hub`, and passes a response on only when it is complete. */
+/** A proxy that serves the node below `/hub`, replaces `User-Agent`, and passes a response on only when it is complete. */
 async function startBufferingProxy(t, node) {
   const proxy = {held: 0}
   const server = createServer(({url, headers}, response) => {
-    forward(node.url + url.slice('/hub'.length), {headers}, async (upstream) => {
+    forward(node.url + url.slice('/hub'.length), {headers: {...headers, 'user-agent': 'CDN'}}, async (upstream) => {
       if (upstream.statusCode === 200) proxy.held++
       const body = await buffer(upstream).catch(() => '')
       response.writeHead(upstream.statusCode, upstream.rawHeaders).end(body)
@@ -50,38 +50,42 @@ async function startBufferingProxy(t, node) {
   return Object.assign(proxy, {url: `http://127.0.0.1:${server.address().port}/hub`})
 }
 
-function subscribe(url) {
+function subscribe({url, query}) {
   window.values = []
-  new EventSource(`${url}/sse?topic=news&tail=1`, {withCredentials: true}).onmessage = ({data}) => window.values.push(JSON.parse(data).value)
+  new EventSource(`${url}/sse?${query}`, {withCredentials: true}).onmessage = ({data}) => window.values.push(JSON.parse(data).value)
 }
 
-testInEachEngine('a stream that a proxy holds back does not undo a sign-out', async (t, browser) => {
-  const {site, node, publish} = await startApplication(t)
-  const proxy = await startBufferingProxy(t, node)
-  await publish('held back')
-  const tab = await browser.open(`${site}/sign-in`)
-  await tab.evaluate(subscribe, proxy.url)
-  await until('the stream to be held back', () => proxy.held > 0)
+const QUERIES = {short: 'topic=news&tail=1', long: `topic=news&tail=1&padding=${'x'.repeat(5_000)}`}
 
-  await browser.open(`${site}/sign-out`)
-  await node.stop()
-  await untilEqual('the stream', () => tab.evaluate(() => window.values), ['held back'])
-  assert.doesNotMatch(await tab.evaluate(() => document.cookie), /generation/)
-})
+for (const [length, query] of Object.entries(QUERIES)) {
+  testInEachEngine(`a stream with a ${length} URL that a proxy holds back does not undo a sign-out`, async (t, browser) => {
+    const {site, node, publish} = await startApplication(t)
+    const proxy = await startBufferingProxy(t, node)
+    await publish('held back')
+    const tab = await browser.open(`${site}/sign-in`)
+    await tab.evaluate(subscribe, {url: proxy.url, query})
+    await until('the stream to be held back', () => proxy.held > 0)
 
-testInEachEngine('an `EventSource` gets each new cookie with one call, and resumes where it stopped', async (t, browser) => {
-  const {site, node, received, publish, revoke} = await startApplication(t)
-  await publish(1)
-  const tab = await browser.open(`${site}/sign-in`)
-  await tab.evaluate(subscribe, node.url)
-  await untilEqual('the first message', () => tab.evaluate(() => window.values), [1])
+    await browser.open(`${site}/sign-out`)
+    await node.stop()
+    await untilEqual('the stream', () => tab.evaluate(() => window.values), ['held back'])
+    assert.doesNotMatch(await tab.evaluate(() => document.cookie), /generation/)
+  })
 
-  await revoke()
-  for (const value of [2, 3]) await publish(value)
-  await untilEqual('all messages', () => tab.evaluate(() => window.values), [1, 2, 3])
-  assert.deepEqual(received, [0, 1])
-  assert.match(await tab.evaluate(() => document.cookie), /generation=2/)
-})
+  testInEachEngine(`a stream with a ${length} URL gets each new cookie with one call, and resumes where it stopped`, async (t, browser) => {
+    const {site, node, received, publish, revoke} = await startApplication(t)
+    await publish(1)
+    const tab = await browser.open(`${site}/sign-in`)
+    await tab.evaluate(subscribe, {url: node.url, query})
+    await untilEqual('the first message', () => tab.evaluate(() => window.values), [1])
+
+    await revoke()
+    for (const value of [2, 3]) await publish(value)
+    await untilEqual('all messages', () => tab.evaluate(() => window.values), [1, 2, 3])
+    assert.deepEqual(received, [0, 1])
+    assert.match(await tab.evaluate(() => document.cookie), /generation=2/)
+  })
+}
 
 testInEachEngine('the client gets each new cookie', async (t, browser) => {
   const {site, node, received, publish} = await startApplication(t)

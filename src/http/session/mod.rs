@@ -7,6 +7,7 @@
 //! If a session check gets no answer, a stream of public topics is served anonymously, and the check is
 //! [deferred](DeferredSessionCheck): the node asks the stream to reconnect once the application has a call to spare.
 
+mod redirect;
 mod series;
 
 use std::sync::{Arc, OnceLock};
@@ -134,11 +135,11 @@ impl SessionContext {
     }
 
     /// Adds the application's cookies to the response. In a [`Series`], the next request takes the `user` over.
-    fn pass_on_cookies(&self, app: &App, session: &Session, user: &AuthResult, cookies: Vec<HeaderValue>) {
+    fn pass_on_cookies(&self, app: &App, session: &Session, user: &AuthResult, mut cookies: Vec<HeaderValue>) {
         if cookies.is_empty() {
             return;
         }
-        match self.series.get().map(|series| series.hand_over(&app.node, session, user, &cookies)) {
+        match self.series.get().map(|series| series.hand_over(&app.node, session, user, &mut cookies)) {
             Some(Cookies::Dropped) => return,
             Some(Cookies::SetBy(redirect)) => _ = self.redirect.set(redirect),
             Some(Cookies::Set) | None => {}

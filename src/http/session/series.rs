@@ -4,17 +4,17 @@
 //! response that sets cookies ends at once, and the next request of its series stays open in its place:
 //!
 //! - The next poll follows anyway, and its token says which node keeps the handover.
-//! - A browser's stream is redirected to its own URL, with the parameter `handover`. Other clients of streams get the
-//!   cookies with their events, since they may not follow redirects, and their cookies are no browser's.
+//! - A browser's stream is [redirected](super::redirect) to itself. Other clients of streams get the cookies with their
+//!   events, since they may not follow redirects, and their cookies are no browser's.
 
 use std::sync::Arc;
 
 use axum::http::HeaderValue;
-use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use axum::response::Redirect;
 use serde::{Deserialize, Serialize};
 
+use super::redirect::BrowserStream;
 use crate::auth::Credential;
 use crate::domain::NodeId;
 use crate::forward_auth::{AuthResult, HandoverScope, Session};
@@ -24,30 +24,20 @@ use crate::http::request_kind::RequestKind;
 use crate::node::Node;
 use crate::node::stream::PollToken;
 
-/// What a redirect adds to the query, before the keeper and the id of the series.
-const HANDOVER_PARAMETER: &str = "handover=";
-
 /// Limit on the requests in a row that set cookies. A second one is needed if a handover is of no use, as when another
 /// request of the page has changed the cookies meanwhile. The limit keeps that from going on for ever.
 const RENEWALS_MAX: u8 = 4;
-
-/// Limit on the query and the cookies of a redirect together. By default, nginx answers 502 instead of a response whose
-/// headers exceed 4 KiB (`proxy_buffer_size`).
-const REDIRECT_BYTES_MAX: usize = 3_500;
-
-/// A query this short is redirected with cookies of any size, since it adds little to them.
-const SHORT_QUERY_BYTES_MAX: usize = 256;
 
 /// A request's place in a series of requests that a client makes for one subscription.
 #[derive(Debug)]
 pub(super) struct Series {
     id: u64,
-    /// The node that keeps a handover for this request, according to its URL.
+    /// The node that keeps a handover for this request, according to the request.
     keeper: Option<NodeId>,
     /// How many requests in a row have set cookies just before this one.
     renewals: u8,
-    /// The query of a stream, without its `handover`. `None` for a poll.
-    stream_query: Option<String>,
+    /// `None` for a poll.
+    stream: Option<BrowserStream>,
     scope: HandoverScope,
 }
 
@@ -75,12 +65,11 @@ impl Series {
     /// Returns `None` unless the request is a poll that follows an earlier one, or a browser's stream.
     pub(super) fn of(parts: &Parts) -> Option<Self> {
         let query = parts.uri.query().unwrap_or_default();
-        let is_browser = || parts.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"));
         match RequestKind::of(parts) {
             RequestKind::Poll { .. } => Self::of_poll(query),
             RequestKind::Other if parts.uri.path() != console::FEED_PATH => None,
             RequestKind::Stream | RequestKind::RawStream | RequestKind::Other => {
-                is_browser().then(|| Self::of_stream(query))
+                Some(Self::of_stream(BrowserStream::of(parts)?, query))
             }
             RequestKind::BufferingCheck | RequestKind::HubStream => None,
         }
@@ -91,27 +80,19 @@ impl Series {
         let PollToken { series: id, handover_keeper: keeper, .. } = parameters.take_one("poll").ok()??.parse().ok()?;
         let selection = ["topic", "match", "presence", "user"].map(|name| parameters.take_all(name).ok());
         let scope = HandoverScope { series: format!("{id} {selection:?}"), query: query.to_owned() };
-        Some(Self { id, keeper, renewals: 0, stream_query: None, scope })
+        Some(Self { id, keeper, renewals: 0, stream: None, scope })
     }
 
-    fn of_stream(query: &str) -> Self {
-        let (handovers, others): (Vec<_>, Vec<_>) =
-            query.split('&').partition(|pair| pair.starts_with(HANDOVER_PARAMETER));
-        let previous = handovers.last().and_then(|pair| {
-            let (keeper, id) = pair.strip_prefix(HANDOVER_PARAMETER)?.split_once('.')?;
-            Some((NodeId::new(keeper.parse().ok()?), id.parse().ok()?))
-        });
-        let (keeper, id) = previous.unzip();
+    fn of_stream(stream: BrowserStream, query: &str) -> Self {
+        let (keeper, id) = stream.previous.unzip();
         let id = id.unwrap_or_else(PollToken::new_series);
-
-        let stream_query = others.join("&");
-        let scope = HandoverScope { series: format!("{id} {stream_query}"), query: query.to_owned() };
-        Self { id, keeper, renewals: 0, stream_query: Some(stream_query), scope }
+        let scope = HandoverScope { series: format!("{id} {}", stream.query), query: query.to_owned() };
+        Self { id, keeper, renewals: 0, stream: Some(stream), scope }
     }
 
     /// If this is a poll, returns what it has in common with the others of its series.
     pub(super) fn poll_series(&self) -> Option<&str> {
-        self.stream_query.is_none().then_some(&self.scope.series)
+        self.stream.is_none().then_some(&self.scope.series)
     }
 
     /// Returns the result of the previous request's session check, if it was handed over to this `session`.
@@ -128,13 +109,10 @@ impl Series {
         node: &Node,
         session: &Session,
         user: &AuthResult,
-        cookies: &[HeaderValue],
+        cookies: &mut Vec<HeaderValue>,
     ) -> Cookies {
         if self.renewals >= RENEWALS_MAX {
             return Cookies::Dropped;
-        }
-        if self.stream_query.as_ref().is_some_and(|query| !fits_in_redirect(query, cookies)) {
-            return Cookies::Set;
         }
 
         let handover = user.as_ref().ok().and_then(|user| session.hand_over(&self.scope, user.as_deref(), cookies));
@@ -142,20 +120,9 @@ impl Series {
         let renewals = if handover.is_some() { self.renewals + 1 } else { RENEWALS_MAX };
         let kept = serde_json::to_string(&Kept { renewals, handover }).expect("plain fields");
         let keeper = node.keep_handover(self.id, kept);
-        match &self.stream_query {
-            Some(query) => Cookies::SetBy(self.redirect(query, keeper)),
+        match &self.stream {
+            Some(stream) => Cookies::SetBy(stream.redirect((keeper, self.id), cookies)),
             None => Cookies::Set,
         }
     }
-
-    /// The location has no path, since a proxy may have removed a prefix from it.
-    fn redirect(&self, query: &str, keeper: NodeId) -> Redirect {
-        let separator = if query.is_empty() { "" } else { "&" };
-        Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{keeper}.{}", self.id))
-    }
-}
-
-fn fits_in_redirect(query: &str, cookies: &[HeaderValue]) -> bool {
-    let cookie_bytes: usize = cookies.iter().map(HeaderValue::len).sum();
-    query.len() <= SHORT_QUERY_BYTES_MAX || query.len() + cookie_bytes <= REDIRECT_BYTES_MAX
 }

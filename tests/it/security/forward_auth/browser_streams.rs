@@ -4,7 +4,7 @@ use reqwest::{Client, Response, redirect};
 
 use super::Site;
 
-const BROWSER: &str = "Mozilla/5.0";
+const BROWSER: (&str, &str) = ("user-agent", "Mozilla/5.0");
 const STREAM: &str = "/sse?topic=user:ada";
 
 impl Site {
@@ -15,9 +15,9 @@ impl Site {
         site
     }
 
-    async fn open_as(&self, user_agent: &str, node: usize, path: &str, cookie: &str) -> Response {
+    async fn open_as(&self, (name, value): (&str, &str), node: usize, path: &str, cookie: &str) -> Response {
         let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).build().expect("a client");
-        let request = client.get(format!("{}{path}", self.cluster.url(node))).header("user-agent", user_agent);
+        let request = client.get(format!("{}{path}", self.cluster.url(node))).header(name, value);
         request.header("cookie", cookie).header("x-original-uri", path).send().await.expect("a response")
     }
 
@@ -86,10 +86,56 @@ async fn the_feed_of_the_console_is_redirected_like_a_stream() {
 }
 
 #[tokio::test]
-async fn other_clients_and_urls_that_are_too_long_for_a_redirect_get_the_cookie_with_the_stream() {
+async fn a_browser_is_redirected_without_its_user_agent_too_and_other_clients_get_the_cookie_with_the_stream() {
     let site = Site::with_rotating_cookie().await;
-    let long = format!("{STREAM}&padding={}", "x".repeat(3_500));
-    for (user_agent, path) in [("curl/8", STREAM), (BROWSER, &long)] {
-        assert_eq!(status_and_cookie(&site.open_as(user_agent, 0, path, "session=ada").await), (200, true));
+    for (header, status) in
+        [(("sec-fetch-dest", "empty"), 307), (("referer", "http://app.example/"), 307), (("user-agent", "curl/8"), 200)]
+    {
+        let response = site.open_as(header, 0, STREAM, "session=ada").await;
+        assert_eq!(status_and_cookie(&response), (status, true), "{header:?}");
     }
+}
+
+#[tokio::test]
+async fn a_url_that_is_too_long_to_repeat_is_redirected_with_a_cookie_that_the_application_does_not_get() {
+    let mut site = Site::with_rotating_cookie().await;
+    let peer = site.cluster.nodes[0].startup_info().peer.clone();
+    site.cluster.add(&["--join", &peer]).await;
+    let paths = ["x", "y"].map(|letter| format!("{STREAM}&padding={}", letter.repeat(3_500)));
+
+    let mut own_cookies = Vec::new();
+    for path in &paths {
+        own_cookies.push(own_cookie(&site.open_as(BROWSER, 0, path, "session=ada").await));
+    }
+    let own_cookies = own_cookies.join("; ");
+    for path in &paths {
+        let stream = site.open_as(BROWSER, 1, path, &format!("{own_cookies}; session=new=ada")).await;
+        assert_eq!((status_and_cookie(&stream), site.calls()), ((200, false), 2));
+    }
+
+    // This URL fits, but a parameter would lose against the cookie of an earlier redirect.
+    site.application.lock().headers = vec![("set-cookie", "session=ada; samesite=none")];
+    let path = format!("{STREAM}&padding={}", "z".repeat(3_000));
+    let name = format!("repl-handover-{:08x}", crc32c::crc32c(path.split_once('?').expect("a query").1.as_bytes()));
+    let redirect = site.open_as(BROWSER, 0, &path, &format!("{name}=1.1; a=1;b=ada; {own_cookies}")).await;
+    assert!(own_cookie(&redirect).starts_with(&name));
+    assert!(cookies(&redirect)[1].ends_with("; SameSite=None; Secure; Partitioned"));
+    assert_eq!(site.application.lock().requests[2]["cookie"], "a=1;b=ada");
+}
+
+#[tokio::test]
+async fn a_request_that_has_only_a_cookie_of_the_node_causes_no_call() {
+    let site = Site::start().await;
+    let guest = site.open_as(BROWSER, 0, "/sse?topic=public", "repl-handover-0badcafe=1.1").await;
+    assert_eq!((guest.status().as_u16(), site.calls()), (200, 0));
+}
+
+fn cookies(response: &Response) -> Vec<&str> {
+    response.headers().get_all("set-cookie").iter().map(|cookie| cookie.to_str().expect("text")).collect()
+}
+
+/// The name and value of the node's own cookie, from a redirect that keeps the URL.
+fn own_cookie(redirect: &Response) -> String {
+    assert_eq!((redirect.status().as_u16(), redirect.headers()["location"].as_bytes()), (307, b"#".as_slice()));
+    cookies(redirect)[1].split(';').next().expect("a name and a value").to_owned()
 }

@@ -1,0 +1,97 @@
+//! Redirects a browser's stream to itself, so that the next request knows where its handover is kept.
+//!
+//! The redirect says that in a parameter, which passes proxies that filter cookies. A URL that is too long to repeat
+//! stays as it is, and a short-lived cookie says it instead.
+
+use axum::http::header::{REFERER, USER_AGENT};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Redirect;
+
+use crate::domain::NodeId;
+use crate::forward_auth::{HANDOVER_COOKIE_PREFIX, HANDOVER_LIFETIME};
+use crate::http::credentials::tokens_in_cookies_named;
+
+const HANDOVER_PARAMETER: &str = "handover=";
+
+/// Limit on the query and the cookies of a redirect together. By default, nginx answers 502 instead of a response whose
+/// headers exceed 4 KiB (`proxy_buffer_size`).
+const REDIRECT_BYTES_MAX: usize = 3_500;
+
+/// A query this short is repeated with cookies of any size, since a further cookie would take about as much room.
+const SHORT_QUERY_BYTES_MAX: usize = 256;
+
+/// Where a handover is kept: the node, and the id of the series.
+pub(super) type Address = (NodeId, u64);
+
+/// A stream that a browser has requested.
+#[derive(Debug)]
+pub(super) struct BrowserStream {
+    /// The query, without its `handover`.
+    pub(super) query: String,
+    /// The address that an earlier redirect has given.
+    pub(super) previous: Option<Address>,
+    /// Whether that redirect has set a cookie. The next one must then replace it.
+    has_cookie: bool,
+}
+
+impl BrowserStream {
+    /// Returns `None` for other clients, which may not follow redirects.
+    pub(super) fn of(parts: &Parts) -> Option<Self> {
+        if !is_browser(&parts.headers) {
+            return None;
+        }
+
+        let pairs = parts.uri.query().unwrap_or_default().split('&');
+        let (handovers, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| pair.starts_with(HANDOVER_PARAMETER));
+        let query = others.join("&");
+
+        let in_cookie = tokens_in_cookies_named(&parts.headers, &cookie_name(&query)).pop();
+        let in_url = handovers.last().and_then(|pair| pair.strip_prefix(HANDOVER_PARAMETER));
+        Some(Self { query, previous: in_cookie.or(in_url).and_then(parse_address), has_cookie: in_cookie.is_some() })
+    }
+
+    /// Builds the redirect that sets the application's `cookies`, and adds its own to them if it needs one.
+    pub(super) fn redirect(&self, (keeper, id): Address, cookies: &mut Vec<HeaderValue>) -> Redirect {
+        let Self { query, has_cookie, .. } = self;
+        if !has_cookie && fits_in_redirect(query, cookies) {
+            // The location has no path, since a proxy may have removed a prefix from it.
+            let separator = if query.is_empty() { "" } else { "&" };
+            return Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{keeper}.{id}"));
+        }
+
+        let (name, seconds) = (cookie_name(query), HANDOVER_LIFETIME.as_secs());
+        let scope = if cookies.iter().any(is_cross_site) { "; SameSite=None; Secure; Partitioned" } else { "" };
+        let cookie = format!("{name}={keeper}.{id}; Max-Age={seconds}; HttpOnly{scope}");
+        cookies.push(cookie.try_into().expect("letters and digits"));
+        // A location that is only a fragment keeps the path and the query (RFC 3986, section 5.2.2).
+        Redirect::temporary("#")
+    }
+}
+
+/// A proxy may replace `User-Agent`, and a browser sends the other two only to secure URLs, or as the page's policy allows.
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"))
+        || headers.contains_key("sec-fetch-dest")
+        || headers.contains_key(REFERER)
+}
+
+/// Each query has its own cookie, since a page may open several streams at once.
+fn cookie_name(query: &str) -> String {
+    format!("{HANDOVER_COOKIE_PREFIX}{:08x}", crc32c::crc32c(query.as_bytes()))
+}
+
+fn parse_address(text: &str) -> Option<Address> {
+    let (keeper, id) = text.split_once('.')?;
+    Some((NodeId::new(keeper.parse().ok()?), id.parse().ok()?))
+}
+
+fn fits_in_redirect(query: &str, cookies: &[HeaderValue]) -> bool {
+    let cookie_bytes: usize = cookies.iter().map(HeaderValue::len).sum();
+    query.len() <= SHORT_QUERY_BYTES_MAX || query.len() + cookie_bytes <= REDIRECT_BYTES_MAX
+}
+
+fn is_cross_site(cookie: &HeaderValue) -> bool {
+    let mut attributes = cookie.as_bytes().split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+    attributes.any(|attribute| attribute.eq_ignore_ascii_case(b"SameSite=None"))
+}
