@@ -32,6 +32,20 @@ class SingleNode:
 
 
 @dataclass(frozen=True)
+class Protected:
+    """Once the node has served with a key, it doesn't start without one."""
+
+    def check(self, state):
+        write_image(state.image, DISK)
+        with Node(DATA) as node:
+            if node.refuses_to_start():
+                if "--insecure" not in node.output():
+                    raise Violation(f"the node refuses to start without naming `--insecure`:\n{node.output()}")
+            elif any(promises.identity for promises in state.promises):
+                raise Violation("the node has required credentials, but now serves without them")
+
+
+@dataclass(frozen=True)
 class Member:
     """The node has its votes and entries before it reaches its peer. It then catches up, and serves."""
 

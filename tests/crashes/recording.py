@@ -65,7 +65,7 @@ class Client:
         self.on_request, self.on_response = {}, {}
 
     def confirm_identity(self):
-        self.send("GET", "/cluster", None, {}, {"identity": self.node.identity()})
+        self.send("GET", "/livez", None, {}, {"identity": self.node.identity()})
 
     def confirm_contents(self):
         self.topics = self.node.topics()

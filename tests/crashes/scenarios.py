@@ -2,13 +2,14 @@
 
 import gzip
 import json
+import secrets
 import shutil
 import tarfile
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 import strace
-from checks import BackupFile, Command, Member, SingleNode
+from checks import BackupFile, Command, Member, Protected, SingleNode
 from disk import Disk, Write, walk, write_image
 from fixtures import (
     LEARNER,
@@ -69,6 +70,16 @@ def first_start():
         client.publish("orders", 2)
         data_format = client.node.data_format()
     return recording, SingleNode(data_format=data_format)
+
+
+@scenario()
+def first_key():
+    recording = begin(stopped_node())
+    secret = SCRATCH / "secret"
+    secret.write_text(secrets.token_hex())
+    with record_node(recording, "--token-secret-file", secret):
+        pass
+    return recording, Protected()
 
 
 @scenario(kills=".*")
