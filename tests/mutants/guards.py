@@ -17,7 +17,7 @@ GUARDED = tuple(
         "auth/",
         "http/access/",
         "http/origin.rs",
-        "http/session.rs",
+        "http/session/",
         "rpc/handshake.rs",
         "rpc/secret.rs",
         "rpc/mac.rs",
@@ -59,6 +59,10 @@ def write_copy(root, copy):
     listed = ["git", "-c", "safe.directory=*", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     names = subprocess.check_output(listed, cwd=root, text=True).split("\0")
     files = {name: (root / name).read_bytes() for name in names if (root / name).is_file()}
+
+    for prefix in GUARDED:
+        if not any(name.startswith(prefix) for name in files):
+            raise FileNotFoundError(f"GUARDED in guards.py lists {prefix}, which doesn't exist")
 
     guards = []
     for name, content in files.items():
