@@ -15,7 +15,7 @@ use crate::auth::{Credential, Fingerprint};
 use crate::domain::Timestamp;
 
 /// How long the next request may take to arrive.
-pub(crate) const HANDOVER_LIFETIME: Duration = Duration::from_secs(10);
+const LIFETIME: Duration = Duration::from_secs(10);
 
 /// How the name of a cookie begins that says where a handover is kept.
 pub(crate) const HANDOVER_COOKIE_PREFIX: &str = "repl-handover-";
@@ -23,7 +23,7 @@ pub(crate) const HANDOVER_COOKIE_PREFIX: &str = "repl-handover-";
 /// The requests between which a handover is valid.
 #[derive(Debug)]
 pub(crate) struct HandoverScope {
-    /// The id that a client's consecutive requests share, and the parameters that select topics and users.
+    /// What a client's consecutive requests share, including the parameters that select topics and users.
     pub(crate) series: String,
     /// The query of this request.
     pub(crate) query: String,
@@ -69,7 +69,7 @@ impl Session {
         let set_cookies = stored.map(|(name, value)| cookie_key(scope, name, &[value])).collect();
 
         let expires_at = user.and_then(|user| user.expires_at).unwrap_or(Timestamp::MAX);
-        let until = expires_at.min(Timestamp::now().plus(HANDOVER_LIFETIME));
+        let until = expires_at.min(Timestamp::now().plus(LIFETIME));
         serde_json::to_string(&Handover { keys, set_cookies, until, user }).ok()
     }
 

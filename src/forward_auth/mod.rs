@@ -42,7 +42,7 @@ use self::call_thread::CallThread;
 use self::concurrency::Outcome;
 use self::deferred::DeferredChecks;
 pub(crate) use self::deferred::FAILURE_TTL;
-pub(crate) use self::handover::{HANDOVER_COOKIE_PREFIX, HANDOVER_LIFETIME, HandoverScope};
+pub(crate) use self::handover::{HANDOVER_COOKIE_PREFIX, HandoverScope};
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
 use self::polls::PollResults;

@@ -19,7 +19,7 @@ const TAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Asks a node for the handover of a series of requests, which it then forgets.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TakeHandover {
-    series: u64,
+    pub(crate) series: u64,
 }
 
 /// Two generations of handovers by series. The older one is dropped when the newer one is full.
@@ -40,15 +40,14 @@ impl Node {
     /// Takes a handover from the node that has kept it.
     pub(crate) async fn take_handover(&self, keeper: NodeId, series: u64) -> Option<String> {
         let consensus = &self.inner.consensus;
-        let call = TakeHandover { series };
         if keeper == consensus.node() {
-            return self.take_local_handover(&call);
+            return self.take_local_handover(series);
         }
         let peer = consensus.peers().connect(&consensus.member_address(keeper)?, Some(keeper), Channel::Status);
-        peer.ask(&call, TAKE_TIMEOUT).await.ok()?
+        peer.ask(&TakeHandover { series }, TAKE_TIMEOUT).await.ok()?
     }
 
-    pub(crate) fn take_local_handover(&self, TakeHandover { series }: &TakeHandover) -> Option<String> {
-        self.inner.handovers.0.lock().iter_mut().find_map(|generation| generation.remove(series))
+    pub(crate) fn take_local_handover(&self, series: u64) -> Option<String> {
+        self.inner.handovers.0.lock().iter_mut().find_map(|generation| generation.remove(&series))
     }
 }

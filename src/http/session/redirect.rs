@@ -3,13 +3,13 @@
 //! The redirect says that in a parameter, which passes proxies that filter cookies. A URL that is too long to repeat
 //! stays as it is, and a short-lived cookie says it instead.
 
-use axum::http::header::{REFERER, USER_AGENT};
+use axum::http::header::USER_AGENT;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Redirect;
 
 use crate::domain::NodeId;
-use crate::forward_auth::{HANDOVER_COOKIE_PREFIX, HANDOVER_LIFETIME};
+use crate::forward_auth::HANDOVER_COOKIE_PREFIX;
 use crate::http::credentials::tokens_in_cookies_named;
 
 const HANDOVER_PARAMETER: &str = "handover=";
@@ -19,7 +19,10 @@ const HANDOVER_PARAMETER: &str = "handover=";
 const REDIRECT_BYTES_MAX: usize = 3_500;
 
 /// A query this short is repeated with cookies of any size, since a further cookie would take about as much room.
-const SHORT_QUERY_BYTES_MAX: usize = 256;
+const SHORT_QUERY_BYTES_MAX: usize = 64;
+
+/// A browser follows a redirect at once. A page that keeps changing its topics would otherwise collect many cookies.
+const COOKIE_SECONDS: u8 = 3;
 
 /// Where a handover is kept: the node, and the id of the series.
 pub(super) type Address = (NodeId, u64);
@@ -51,6 +54,11 @@ impl BrowserStream {
         Some(Self { query, previous: in_cookie.or(in_url).and_then(parse_address), has_cookie: in_cookie.is_some() })
     }
 
+    /// Whether the redirect that sets these `cookies` needs one of its own, which this request didn't have.
+    pub(super) fn lacks_cookie(&self, cookies: &[HeaderValue]) -> bool {
+        !self.has_cookie && !fits_in_redirect(&self.query, cookies)
+    }
+
     /// Builds the redirect that sets the application's `cookies`, and adds its own to them if it needs one.
     pub(super) fn redirect(&self, (keeper, id): Address, cookies: &mut Vec<HeaderValue>) -> Redirect {
         let Self { query, has_cookie, .. } = self;
@@ -60,20 +68,19 @@ impl BrowserStream {
             return Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{keeper}.{id}"));
         }
 
-        let (name, seconds) = (cookie_name(query), HANDOVER_LIFETIME.as_secs());
+        let name = cookie_name(query);
         let scope = if cookies.iter().any(is_cross_site) { "; SameSite=None; Secure; Partitioned" } else { "" };
-        let cookie = format!("{name}={keeper}.{id}; Max-Age={seconds}; HttpOnly{scope}");
+        let cookie = format!("{name}={keeper}.{id}; Max-Age={COOKIE_SECONDS}; HttpOnly{scope}");
         cookies.push(cookie.try_into().expect("letters and digits"));
         // A location that is only a fragment keeps the path and the query (RFC 3986, section 5.2.2).
         Redirect::temporary("#")
     }
 }
 
-/// A proxy may replace `User-Agent`, and a browser sends the other two only to secure URLs, or as the page's policy allows.
+/// A proxy may replace `User-Agent`, and a browser sends `Sec-Fetch-Dest` only to secure URLs.
 fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Mozilla/"))
         || headers.contains_key("sec-fetch-dest")
-        || headers.contains_key(REFERER)
 }
 
 /// Each query has its own cookie, since a page may open several streams at once.

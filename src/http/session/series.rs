@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::redirect::BrowserStream;
 use crate::auth::Credential;
-use crate::domain::NodeId;
+use crate::domain::{NodeId, lookup_hash};
 use crate::forward_auth::{AuthResult, HandoverScope, Session};
 use crate::http::console;
 use crate::http::query::Parameters;
@@ -86,7 +86,7 @@ impl Series {
     fn of_stream(stream: BrowserStream, query: &str) -> Self {
         let (keeper, id) = stream.previous.unzip();
         let id = id.unwrap_or_else(PollToken::new_series);
-        let scope = HandoverScope { series: format!("{id} {}", stream.query), query: query.to_owned() };
+        let scope = HandoverScope { series: stream.query.clone(), query: query.to_owned() };
         Self { id, keeper, renewals: 0, stream: Some(stream), scope }
     }
 
@@ -111,18 +111,31 @@ impl Series {
         user: &AuthResult,
         cookies: &mut Vec<HeaderValue>,
     ) -> Cookies {
-        if self.renewals >= RENEWALS_MAX {
+        let (id, renewals) = match &self.stream {
+            Some(stream) if stream.lacks_cookie(cookies) => unmarked_series(node, stream, user),
+            Some(_) | None => (self.id, self.renewals),
+        };
+        if renewals >= RENEWALS_MAX {
             return Cookies::Dropped;
         }
 
         let handover = user.as_ref().ok().and_then(|user| session.hand_over(&self.scope, user.as_deref(), cookies));
         // An application that fails gets only the one further call that the next request needs.
-        let renewals = if handover.is_some() { self.renewals + 1 } else { RENEWALS_MAX };
+        let renewals = if handover.is_some() { renewals + 1 } else { RENEWALS_MAX };
         let kept = serde_json::to_string(&Kept { renewals, handover }).expect("plain fields");
-        let keeper = node.keep_handover(self.id, kept);
+        let keeper = node.keep_handover(id, kept);
         match &self.stream {
-            Some(stream) => Cookies::SetBy(stream.redirect((keeper, self.id), cookies)),
+            Some(stream) => Cookies::SetBy(stream.redirect((keeper, id), cookies)),
             None => Cookies::Set,
         }
     }
+}
+
+/// The id and the renewals of a series that only a cookie can continue. A client that never returns that cookie looks new in
+/// each request, so the id follows from its stream and user, and a handover that it has left here continues the count.
+fn unmarked_series(node: &Node, stream: &BrowserStream, user: &AuthResult) -> (u64, u8) {
+    let subject = user.as_ref().ok().and_then(|user| user.as_ref()?.identity.subject.as_deref());
+    let id = lookup_hash((&stream.query, subject));
+    let kept = node.take_local_handover(id).and_then(|kept| serde_json::from_str::<Kept>(&kept).ok());
+    (id, kept.map_or(0, |kept| kept.renewals))
 }

@@ -88,9 +88,7 @@ async fn the_feed_of_the_console_is_redirected_like_a_stream() {
 #[tokio::test]
 async fn a_browser_is_redirected_without_its_user_agent_too_and_other_clients_get_the_cookie_with_the_stream() {
     let site = Site::with_rotating_cookie().await;
-    for (header, status) in
-        [(("sec-fetch-dest", "empty"), 307), (("referer", "http://app.example/"), 307), (("user-agent", "curl/8"), 200)]
-    {
+    for (header, status) in [(("sec-fetch-dest", "empty"), 307), (("user-agent", "curl/8"), 200)] {
         let response = site.open_as(header, 0, STREAM, "session=ada").await;
         assert_eq!(status_and_cookie(&response), (status, true), "{header:?}");
     }
@@ -121,6 +119,18 @@ async fn a_url_that_is_too_long_to_repeat_is_redirected_with_a_cookie_that_the_a
     assert!(own_cookie(&redirect).starts_with(&name));
     assert!(cookies(&redirect)[1].ends_with("; SameSite=None; Secure; Partitioned"));
     assert_eq!(site.application.lock().requests[2]["cookie"], "a=1;b=ada");
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_return_the_cookie_of_the_node_is_not_redirected_for_ever() {
+    let site = Site::with_rotating_cookie().await;
+    let path = format!("/sse?topic=public&padding={}", "x".repeat(3_500));
+    for _ in 0..4 {
+        for user in ["session=ada", "session=bob"] {
+            own_cookie(&site.open_as(BROWSER, 0, &path, user).await);
+        }
+    }
+    assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, &path, "session=ada").await), (200, false));
 }
 
 #[tokio::test]
