@@ -18,9 +18,10 @@ def run(options: Namespace) -> Iterator[Row]:
         for responses, tokens in [(10, TOKENS // 2), (100, TOKENS)]:
             with Bench(options) as bench:
                 node, old_node = Node(bench), Node(bench, program=options.old_program)
-                ours, loop, old = alternate(
+                ours, loop, old, old_client = alternate(
                     side_of(bench, language, node, responses, tokens, side="pipe"),
                     side_of(bench, language, node, responses, tokens, side="loop"),
+                    side_of(bench, "typescript", old_node, responses, tokens, side="own-requests"),
                     side_of(bench, language, old_node, responses, tokens, side="pipe", clients="released"),
                     warm_ups=1,
                     rounds=3,
@@ -29,8 +30,9 @@ def run(options: Namespace) -> Iterator[Row]:
             name = f"{language}: {responses} responses,"
             client_targets, node_targets = ([3, 1.5], [0.25, 0.1]) if responses == 100 else ([], [])
             yield Row(f"{name} a token, µs", ours["cpu"], loop["cpu"], "publishAll loop", *client_targets)
-            yield Row(f"{name} a token in the node, µs", ours["server"], old["server"], "last release", *node_targets)
-            yield Row(f"{name} the node's fsyncs", ours["fsyncs"], old["fsyncs"], "last release", *node_targets)
+            for figure, what in [("server", "a token in the node, µs"), ("fsyncs", "the node's fsyncs")]:
+                yield Row(f"{name} {what}", ours[figure], old[figure], "0.9.0, on time", *node_targets)
+                yield Row(f"{name} {what}", ours[figure], old_client[figure], "0.9.0's client")
 
 
 def side_of(bench: Bench, language: str, node: Node, responses: int, tokens: int, **settings: str) -> Side:
