@@ -190,9 +190,9 @@ fn tokens_with_algorithm_confusion_alg_none_or_a_jku_or_crit_header_are_refused(
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
     }
 
-    // `{"alg":"none"}` and `{"alg":"NONE","typ":"JWT"}`, with and without a signature.
+    // `{"alg":"none"}`, `{"alg":"NONE","typ":"JWT"}` and `{"alg":"RS512"}`, with and without a signature.
     let payload = sign(&claims).split('.').nth(1).expect("claims").to_owned();
-    for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0"] {
+    for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0", "eyJhbGciOiJSUzUxMiJ9"] {
         for signature in ["", "AAAA"] {
             let unsigned = format!("{header}.{payload}.{signature}");
             assert_eq!(hmac_verifier().verify(&unsigned, now()).err(), Some(TokenError::Algorithm));

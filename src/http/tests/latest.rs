@@ -196,6 +196,20 @@ async fn a_topic_that_changes_before_its_turn_is_sent_once_with_its_newest_value
 }
 
 #[tokio::test]
+async fn a_large_value_is_read_only_when_the_connection_has_taken_the_previous_one() {
+    let api = start().await;
+    for topic in ["c:a", "c:b"] {
+        api.post(&format!("/topics/{topic}"), json!({ "value": "x".repeat(6_000) }).to_string()).await;
+    }
+    let mut body = api.get_raw("/sse?match=c:*&tail=latest", None).await.into_body();
+    let mut text = read_until(&mut body, "c:a").await;
+
+    publish(&api, ["c:b"], 2).await;
+    text += &read_until(&mut body, r#""value":2"#).await;
+    assert_eq!(text.matches(r#""topic":"c:b""#).count(), 1);
+}
+
+#[tokio::test]
 async fn a_deletion_is_never_reported_after_the_value_of_the_recreated_topic() {
     let api = start().await;
     publish(&api, couriers(0..40), 1).await;

@@ -65,6 +65,15 @@ async fn a_stream_whose_token_is_revoked_while_a_page_of_history_loads_does_not_
 }
 
 #[tokio::test]
+async fn a_stream_whose_token_is_revoked_while_the_latest_values_load_does_not_get_them() {
+    let api = Api::with_auth(&["a"]).await;
+    api.store([json!({ "value": "secret" })]).await;
+    let stream = api.revocable_stream("tail=latest").await;
+    let text = interrupt(read_to_end(stream), api.revoke()).await;
+    assert!(text.contains("revoked") && !text.contains("secret"), "{text}");
+}
+
+#[tokio::test]
 async fn a_stream_whose_token_is_revoked_while_a_damaged_page_loads_does_not_get_its_intact_messages() {
     let mut data_dir = PathBuf::new();
     let api = Api::with_node(options(), |settings| data_dir.clone_from(&settings.data_dir)).await;

@@ -56,6 +56,12 @@ async fn a_redirect_sets_the_cookie_and_another_node_serves_the_stream_without_a
 }
 
 #[tokio::test]
+async fn a_stream_is_not_redirected_if_the_application_sets_no_cookie() {
+    let site = Site::start().await;
+    assert_eq!(status_and_cookie(&site.open_as(BROWSER, 0, STREAM, "session=ada").await), (200, false));
+}
+
+#[tokio::test]
 async fn the_next_user_does_not_take_the_stream_of_the_previous_one_over() {
     let site = Site::with_rotating_cookie().await;
     let path = site.redirected(STREAM, "session=ada").await;
