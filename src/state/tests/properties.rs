@@ -225,6 +225,7 @@ struct Model {
 
 impl Model {
     fn observe(&mut self, events: &[Event]) {
+        let mut departed = BTreeSet::new();
         for event in events {
             match event {
                 Event::TopicCreated { name, position } => {
@@ -248,13 +249,17 @@ impl Model {
                     }
                     for user in &change.left {
                         assert!(roster.remove(user).is_some());
+                        departed.insert(user);
                     }
                 }
                 // A user came online or went offline.
                 Event::Status { user, version, since, .. } => {
                     self.advance(*version);
                     match since {
-                        Some(since) => assert_eq!(self.online.insert(user.clone(), *since), None),
+                        // At a member limit, one command can evict a user and add them again, with a new `since`.
+                        Some(since) => {
+                            assert!(self.online.insert(user.clone(), *since).is_none() || departed.contains(user));
+                        }
                         None => assert!(self.online.remove(user).is_some()),
                     }
                 }
