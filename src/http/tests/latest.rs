@@ -117,6 +117,8 @@ async fn a_stream_starts_with_the_newest_messages_and_a_reader_that_keeps_up_get
     let mut reader = Reader::new(&api);
     assert_eq!(reader.catch_up().await, ["reset", "c:a=3", "c:b=3", "named=3"]);
 
+    // A reader that doesn't ask for more would count as slow if the publishes took long.
+    assert!(reader.next().now_or_never().is_none());
     publish(&api, ["c:a"], 4).await;
     publish(&api, ["c:a"], 5).await;
     assert_eq!([reader.next().await, reader.next().await], ["c:a=4", "c:a=5"]);
