@@ -2,7 +2,10 @@
 //! happens in the middle of a read.
 
 use std::fs;
+use std::future::poll_fn;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::task::Poll;
 
 use serde_json::json;
 use tokio::time::Instant;
@@ -68,8 +71,12 @@ async fn a_stream_whose_token_is_revoked_while_a_page_of_history_loads_does_not_
 async fn a_stream_whose_token_is_revoked_while_the_latest_values_load_does_not_get_them() {
     let api = Api::with_auth(&["a"]).await;
     api.store([json!({ "value": "secret" })]).await;
-    let stream = api.revocable_stream("tail=latest").await;
-    let text = interrupt(read_to_end(stream), api.revoke()).await;
+    let mut read = pin!(read_to_end(api.revocable_stream("tail=latest").await));
+
+    // The stream yields after each step of its search, so one poll wouldn't take it as far as the store.
+    let read =
+        poll_fn(|context| (0..8).map(|_| read.as_mut().poll(context)).find(Poll::is_ready).unwrap_or(Poll::Pending));
+    let text = interrupt(read, api.revoke()).await;
     assert!(text.contains("revoked") && !text.contains("secret"), "{text}");
 }
 
