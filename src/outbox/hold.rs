@@ -3,7 +3,7 @@
 //! All later rows wait behind it, to keep their order. There are two reasons to wait, each with its own time budget:
 //!
 //! 1. **The message is not acknowledged.** As long as its topic retains the message, any leader can deliver it. Rows
-//!    don't wait for this reason while webhook requests fail. Nor do they wait for a topic that retains too few
+//!    don't wait for this reason while the receiver is down. Nor do they wait for a topic that retains too few
 //!    messages to fill a request, since that would slow the outbox down to a few rows per request.
 //! 2. **The message is not read.** The webhook reads far ahead of its receiver, so this wait is short unless its queue
 //!    is full. Rows don't wait for the full queue of a receiver that is down. A message that remains only in that queue
@@ -151,7 +151,7 @@ impl WebhookBackpressure {
         reading: Reading,
         deadline: Instant,
     ) -> Result<usize, WriteError> {
-        if self.is_budget_spent(Wait::Acknowledgement) || node.webhook().status().failure.is_some() {
+        if self.is_budget_spent(Wait::Acknowledgement) || node.webhook().status().is_down {
             return Ok(items.len());
         }
 

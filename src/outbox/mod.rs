@@ -20,8 +20,9 @@
 //! - Nothing here affects readiness, and no error quotes the URL.
 //! - Reading pauses for a limited time if the next row would evict a message that the webhook hasn't delivered. If the
 //!   topic retains enough to fill a webhook request, the outbox waits for the receiver's acknowledgement. Otherwise it
-//!   waits only until the message is in the webhook's buffer, as it also does while requests fail, or once a burst has
-//!   waited 30 s. A full buffer adds up to 30 s. Only the time that the outbox is paused counts towards these limits.
+//!   waits only until the message is in the webhook's buffer, as it also does while the receiver is down, or once a
+//!   burst has waited 30 s. A full buffer adds up to 30 s. Only the time that the outbox is paused counts towards these
+//!   limits.
 //! - A row that its topic has already evicted may exist only in that buffer, so the leader delivers such rows before a
 //!   planned leader change (`node::read_ahead`).
 //!

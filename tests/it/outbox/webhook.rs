@@ -184,7 +184,28 @@ async fn a_burst_reaches_the_receiver_in_order_through_a_crash_and_a_restart() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn outbox_rows_are_published_without_waiting_for_a_failing_webhook() {
+async fn a_burst_after_one_failed_request_still_waits_and_survives_a_crash() {
+    let database = Database::new().await;
+    let receiver = Receiver::start().await;
+    receiver.answer_with(|_| 502);
+    let mut cluster = database.cluster(1, &[&receiver.arguments()[..], &["--auto-create"]].concat()).await;
+    database.insert_into("orders:a", 1..=1).await;
+    receiver.wait_until_refused(|_| true).await;
+
+    let paused = receiver.pause().await;
+    database.insert_into("orders:a", 2..=1_500).await;
+    wait_until("a finding", async || finding(&cluster, "outbox_held").await).await;
+    cluster.nodes[0].kill();
+
+    drop(paused);
+    receiver.answer_with(|_| 204);
+    cluster.nodes[0].start().await;
+    assert_receives_all(&receiver, 1_500).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn outbox_rows_stop_waiting_for_a_webhook_that_is_down() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     receiver.answer_with(|_| 502);
