@@ -28,7 +28,7 @@ type retryCase struct {
 	}
 }
 
-func TestTheCasesOfAllClients(t *testing.T) {
+func TestTheRetryPolicyDecidesEachCaseAsExpected(t *testing.T) {
 	var cases []retryCase
 	check(t, json.Unmarshal(must(os.ReadFile("../../tests/retries/cases.json")), &cases, json.MatchCaseInsensitiveNames(true)))
 	if len(cases) == 0 {
