@@ -21,12 +21,12 @@ var (
 
 // A tokenCache calls Config.Token for all operations of a client: one call at a time, and at a bounded rate.
 type tokenCache struct {
-	source   func(context.Context) (string, error)
-	timeout  time.Duration
-	turn     chan struct{} // A lock for fetching, which guards failures.
-	fetches  atomic.Int64  // How many have begun.
-	latest   atomic.Pointer[fetched]
-	failures int
+	source    func(context.Context) (string, error)
+	timeout   time.Duration
+	fetchLock chan struct{} // A lock for fetching, which guards failures.
+	fetches   atomic.Int64  // How many have begun.
+	latest    atomic.Pointer[fetched]
+	failures  int
 }
 
 // fetched is the state after a fetch. One that has failed keeps the token before it.
@@ -43,8 +43,8 @@ func (t *tokenCache) get(ctx context.Context, staleFetches int64) (string, *Erro
 		return latest.token, nil
 	}
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case t.fetchLock <- struct{}{}:
+		defer func() { <-t.fetchLock }()
 	case <-ctx.Done():
 		return "", &Error{Code: codeNoToken, Detail: "Config.Token did not answer in time"}
 	}

@@ -45,7 +45,7 @@ type Client struct {
 	urls     []*url.URL
 	http     http.Client
 	tokens   tokenCache
-	sharing  sharing
+	combiner combiner
 	permits  chan struct{}
 	lifetime context.Context
 	close    context.CancelCauseFunc
@@ -73,7 +73,7 @@ func New(config Config) (*Client, error) {
 	}
 
 	c.lifetime, c.close = context.WithCancelCause(context.Background())
-	c.tokens = tokenCache{source: config.Token, timeout: config.Timeout, turn: make(chan struct{}, 1)}
+	c.tokens = tokenCache{source: config.Token, timeout: config.Timeout, fetchLock: make(chan struct{}, 1)}
 	c.http = *cmp.Or(config.HTTPClient, &http.Client{Transport: &http.Transport{
 		DialContext:         c.dial,
 		Proxy:               http.ProxyFromEnvironment,

@@ -59,7 +59,7 @@ func TestRetries(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(ErrRejected) }) // As an errgroup does.
 		var calls sync.WaitGroup
-		for range 3 { // One is sent alone, and two share a request.
+		for range 3 { // One is sent alone, and two are combined.
 			calls.Go(func() {
 				_, err := client.Publish(ctx, "a", 1)
 				expect(t, err, context.Canceled)
@@ -125,7 +125,7 @@ func TestRetries(t *testing.T) {
 		check(t, client.DeleteTopic(t.Context(), "a"))
 	})
 
-	simulate(t, "Close ends calls, shared requests and subscriptions at once", func(t *testing.T) {
+	simulate(t, "Close ends calls, combined requests and subscriptions at once", func(t *testing.T) {
 		client := mock(t, Config{}, silence)
 		var calls sync.WaitGroup
 		for range 200 {

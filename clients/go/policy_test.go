@@ -36,7 +36,7 @@ func TestTheRetryPolicyDecidesEachCaseAsExpected(t *testing.T) {
 	}
 	for _, c := range cases {
 		if c.Request == "batch" {
-			t.Run(c.Name, func(t *testing.T) { synctest.Test(t, c.checkSharedRequest) })
+			t.Run(c.Name, func(t *testing.T) { synctest.Test(t, c.checkCombinedRequest) })
 		} else if !c.Browser {
 			t.Run(c.Name, c.checkDecision)
 		}
@@ -68,13 +68,13 @@ func (c retryCase) checkDecision(t *testing.T) {
 	}
 }
 
-// The only batches that this client puts together are shared requests. It splits them after every failure.
-func (c retryCase) checkSharedRequest(t *testing.T) {
-	var shared, alone counter
+// The only batches that this client puts together are combined requests. It splits them after every failure.
+func (c retryCase) checkCombinedRequest(t *testing.T) {
+	var combined, alone counter
 	client := mock(t, Config{}, func(r *http.Request) (*http.Response, error) {
 		time.Sleep(time.Millisecond)
 		if r.URL.Path == "/publishes" {
-			shared.Add(1)
+			combined.Add(1)
 			return c.respond(r)
 		}
 		alone.Add(1)
@@ -85,7 +85,7 @@ func (c retryCase) checkSharedRequest(t *testing.T) {
 		calls.Go(func() { expect(t, must(client.Publish(t.Context(), "a", 1)).Seq, 1) })
 	}
 	calls.Wait()
-	expect(t, []int64{shared.Load(), alone.Load()}, []int{1, 5})
+	expect(t, []int64{combined.Load(), alone.Load()}, []int{1, 5})
 }
 
 func (c retryCase) respond(*http.Request) (*http.Response, error) {

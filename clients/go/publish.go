@@ -67,7 +67,7 @@ type batch struct {
 	calledAt time.Time
 	sentAt   time.Time // Of the first attempt that may have stored the messages.
 	acks     []Ack
-	miss     *Error // Why a shared request has not stored the messages.
+	miss     *Error // Why a combined request has not stored the messages.
 	missURL  int64
 }
 
@@ -105,7 +105,7 @@ func (c *Client) post(ctx context.Context, b *batch) error {
 	return c.run(ctx, b.calledAt, func(o *operation) *Error {
 		if o.failure == nil && b.miss != nil && b.miss.isFromBroker && b.miss.isTemporary() {
 			o.url = b.missURL
-			return b.miss // The shared request counts as the first attempt.
+			return b.miss // The combined request counts as the first attempt.
 		}
 		target := "/messages"
 		if b.topic != "" {
@@ -125,7 +125,7 @@ func (c *Client) post(ctx context.Context, b *batch) error {
 	})
 }
 
-// A result is the response to a batch, or to a line of a shared request.
+// A result is the response to a batch, or to a line of a combined request.
 type result struct {
 	Acks       []Ack  `json:"messages"`
 	Problem    *Error `json:"problem"`

@@ -87,9 +87,9 @@ func TestPublish(t *testing.T) {
 
 // publishTogether sends the messages as one group, and returns each one's seq or code.
 func publishTogether(t *testing.T, client *Client, messages ...NewMessage) []string {
-	s := &client.sharing
-	if !eventually(func() bool { s.Lock(); defer s.Unlock(); return !s.isTurnTaken }) {
-		t.Fatal("the turn is not passed on")
+	s := &client.combiner
+	if !eventually(func() bool { s.Lock(); defer s.Unlock(); return !s.isSlotTaken }) {
+		t.Fatal("the slot is not passed on")
 	}
 	client.join(&batch{calledAt: time.Now()})
 
@@ -105,16 +105,16 @@ func publishTogether(t *testing.T, client *Client, messages ...NewMessage) []str
 		})
 		eventually(func() bool { s.Lock(); defer s.Unlock(); return s.waiting != nil && s.waiting.messages > i })
 	}
-	client.limitTurn()()
+	client.holdSlot()()
 	calls.Wait()
 	return results
 }
 
-func TestSharedRequests(t *testing.T) {
+func TestCombinedRequests(t *testing.T) {
 	t.Parallel()
 	node := startNode(t, "--auto-create", "--max-creation-rate=1000000")
 
-	t.Run("concurrent calls share requests, and each gets its own acknowledgement", func(t *testing.T) {
+	t.Run("concurrent calls are combined, and each gets its own acknowledgement", func(t *testing.T) {
 		var requests counter
 		client := node.through(t, func(r *http.Request, forward roundTrip) (*http.Response, error) {
 			requests.Add(1)
@@ -150,10 +150,10 @@ func TestSharedRequests(t *testing.T) {
 			NewMessage{Topic: "mixed"}, NewMessage{Topic: "mixed", Value: strings.Repeat("x", 70_000)},
 			NewMessage{Topic: "twice", Key: "k"}, NewMessage{Topic: "twice", Key: "k"})
 		expect(t, results, "[topic-ended 1 1 too-large 1 1]")
-		expect(t, client.sharing.pause, "0s")
+		expect(t, client.combiner.pause, "0s")
 	})
 
-	t.Run("a lost response stores nothing twice, and pauses sharing", func(t *testing.T) {
+	t.Run("a lost response stores nothing twice, and pauses combining", func(t *testing.T) {
 		var ages counter
 		client := node.through(t, func(r *http.Request, forward roundTrip) (*http.Response, error) {
 			response, err := forward(r)
@@ -167,6 +167,6 @@ func TestSharedRequests(t *testing.T) {
 		})
 		results := publishTogether(t, client, NewMessage{Topic: "lost:1"}, NewMessage{Topic: "lost:2"}, NewMessage{Topic: "lost:2"})
 		slices.Sort(results)
-		expect(t, []any{results, ages.Load(), client.sharing.pause}, "[[1 1 2] 3 5s]")
+		expect(t, []any{results, ages.Load(), client.combiner.pause}, "[[1 1 2] 3 5s]")
 	})
 }

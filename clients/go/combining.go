@@ -10,20 +10,20 @@ import (
 )
 
 const (
-	turnMax          = 5 * time.Millisecond
+	slotHoldMax      = 5 * time.Millisecond
 	groupMessagesMax = 1000    // The broker's limit.
 	groupBytesMax    = 1000000 // Below nginx's default limit.
 	pauseMin         = 5 * time.Second
 	pauseMax         = 5 * time.Minute
 )
 
-// sharing combines concurrent publishes, like a group commit. A lone publish is sent at once, and has the turn until
-// its response arrives, or for turnMax. The publishes that come meanwhile form a group, which has the next turn.
-type sharing struct {
+// A combiner combines concurrent publishes, like a group commit. A lone publish is sent at once, and has the slot until
+// its response arrives, or for slotHoldMax. The publishes that come meanwhile form a group, which has the slot next.
+type combiner struct {
 	sync.Mutex
-	isTurnTaken bool
+	isSlotTaken bool
 	waiting     *group
-	pausedUntil time.Time // Sharing pauses when it fails where the topics' own routes work.
+	pausedUntil time.Time // Combining pauses when it fails where the topics' own routes work.
 	pause       time.Duration
 }
 
@@ -34,13 +34,13 @@ type group struct {
 	done            chan struct{}
 }
 
-// publish shares at most the first attempt, so that no call fails because of another, or waits for another's retries.
+// publish combines at most the first attempt, so that no call fails because of another, or waits for another's retries.
 func (c *Client) publish(ctx context.Context, b *batch) error {
 	if b.topic == "" || ctx.Err() != nil {
 		return c.post(ctx, b)
 	}
-	if g, hasTurn := c.join(b); hasTurn {
-		defer c.limitTurn()()
+	if g, hasSlot := c.join(b); hasSlot {
+		defer c.holdSlot()()
 	} else if g != nil {
 		select {
 		case <-g.done:
@@ -55,21 +55,21 @@ func (c *Client) publish(ctx context.Context, b *batch) error {
 	// A gateway may know only the topics' routes, and a permission check may read the topic from the URL.
 	err := c.post(ctx, b)
 	if err == nil && b.miss != nil && (!b.miss.isFromBroker || b.miss.isAboutToken() || b.miss.Status == 404) {
-		c.sharing.beginPause()
+		c.combiner.beginPause()
 	}
 	return err
 }
 
 // join returns the group that will send the batch, or nil if the caller has to.
-func (c *Client) join(b *batch) (g *group, hasTurn bool) {
-	s := &c.sharing
+func (c *Client) join(b *batch) (g *group, hasSlot bool) {
+	s := &c.combiner
 	s.Lock()
 	defer s.Unlock()
 	if b.calledAt.Before(s.pausedUntil) {
 		return nil, false
 	}
-	if !s.isTurnTaken {
-		s.isTurnTaken = true
+	if !s.isSlotTaken {
+		s.isSlotTaken = true
 		return nil, true
 	}
 
@@ -89,26 +89,26 @@ func (c *Client) join(b *batch) (g *group, hasTurn bool) {
 	return g, false
 }
 
-// limitTurn passes the turn on after turnMax, or when the returned function is called.
-func (c *Client) limitTurn() func() {
+// holdSlot passes the slot on after slotHoldMax, or when the returned function is called.
+func (c *Client) holdSlot() func() {
 	pass := sync.OnceFunc(func() {
-		c.sharing.Lock()
-		defer c.sharing.Unlock()
-		g := c.sharing.waiting
-		c.sharing.waiting, c.sharing.isTurnTaken = nil, g != nil
+		c.combiner.Lock()
+		defer c.combiner.Unlock()
+		g := c.combiner.waiting
+		c.combiner.waiting, c.combiner.isSlotTaken = nil, g != nil
 		if g != nil {
 			go func() {
-				defer c.limitTurn()()
+				defer c.holdSlot()()
 				c.sendGroup(g)
 			}()
 		}
 	})
-	timer := time.AfterFunc(turnMax, pass)
+	timer := time.AfterFunc(slotHoldMax, pass)
 	return func() { timer.Stop(); pass() }
 }
 
-// beginPause doubles the pause, unless sharing has worked for long.
-func (s *sharing) beginPause() {
+// beginPause doubles the pause, unless combining has worked for long.
+func (s *combiner) beginPause() {
 	s.Lock()
 	defer s.Unlock()
 	if worked := time.Since(s.pausedUntil); worked > 0 {
