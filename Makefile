@@ -7,7 +7,7 @@ ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The last release. The test of an upgrade starts from it, and `make test-released` runs its tests.
-FROM ?= f8877eae
+FROM ?= 0e579ac3
 
 # Property tests try the same cases in each run. To try others: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1

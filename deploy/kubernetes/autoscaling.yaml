@@ -54,7 +54,7 @@ spec:
             matchLabels: {app: repl}
       containers:
         - name: repl
-          image: repl:0.10.0
+          image: repl:0.11.0
           ports:
             - {name: clients, containerPort: 7375}
             - {name: peers, containerPort: 7376}

@@ -79,7 +79,7 @@ spec:
             matchExpressions: [{key: ephemeral, operator: DoesNotExist}]
       containers:
         - name: repl
-          image: repl:0.10.0
+          image: repl:0.11.0
           ports:
             - {name: clients, containerPort: 7375}
             - {name: peers, containerPort: 7376}

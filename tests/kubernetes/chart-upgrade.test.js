@@ -51,7 +51,7 @@ test('a dependency keeps its volumes, and a rollback keeps its majority', async 
   await step('the old chart starts one voter', async () => {
     await operator.run(STEPS.prepare, copyOldChart('application/charts/repl'),
       `printf '%s\\n' 'apiVersion: v2' 'name: application' 'version: 1.0.0' >application/Chart.yaml`)
-    await install('voters: 1')
+    await install('voters: 1, name: repl')
     traffic = await Traffic.start(t, operator)
   })
 

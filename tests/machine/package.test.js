@@ -24,16 +24,17 @@ test('the service keeps its data from the installation of the last release to a 
     assert.deepEqual(messages.map(({value}) => value), published)
   }
 
-  await step('the last release runs, and ignores the data-dir of its settings file', async () => {
+  await step('the last release runs', async () => {
     await machine.run(`${install('old')}
-      sed -i 's|^data-dir = .*|data-dir = "/srv/repl"\\nauto-create = true\\npublish-timeout = "1m"|' /etc/repl/repl.toml
+      sed -i 's|^data-dir = .*|&\\nauto-create = true\\npublish-timeout = "1m"|' /etc/repl/repl.toml
       systemctl enable --now repl`)
     await publishAndCheckHistory('old release')
   })
 
   await step('an upgrade leaves the node running if the new release refuses its settings, and says why', async () => {
     const oldProcess = await show('MainPID')
-    const output = await machine.run(install('new'))
+    const output = await machine.run(`sed -i 's|^data-dir = .*|data-dir = "/srv/repl"|' /etc/repl/repl.toml
+      ${install('new')}`)
     assert.match(output, /names \/srv\/repl, but --data-dir overrides it.*the node was not restarted/s)
     assert.equal(await show('MainPID'), oldProcess)
     await publishAndCheckHistory('refused upgrade')
