@@ -12,20 +12,12 @@ use super::runner::describe_failure;
 use super::scenario::{Feature, Pace, Scenario};
 use super::testbed::Testbed;
 use super::{numbers, print_progress, program_under_test};
-use crate::support::cluster::{Cluster, wait_until};
-use crate::support::health::wait_for_finding;
+use crate::support::ca::TestCa;
+use crate::support::cluster::Cluster;
 
-/// The data format to which this build moves every cluster, and the newest that the last release reads.
-const BASELINE: u64 = 11;
-
-/// Makes the last release create a cluster at format 6. This build has no such setting.
-const BOOTSTRAP_COMPATIBLE: &str = "--bootstrap-compatible";
-
-/// With these, the last release stays at format 6.
-const FEATURES_OF_FORMAT_6: [Feature; 2] = [Feature::Patterns, Feature::Batches];
-
-/// With these, it moves to format 9, and no further.
-const FEATURES_OF_FORMAT_9: [Feature; 6] = [
+const FEATURES: [Feature; 8] = [
+    Feature::Patterns,
+    Feature::Batches,
     Feature::MultiTopicBatches,
     Feature::Churn,
     Feature::StreamedResponses,
@@ -37,28 +29,35 @@ const FEATURES_OF_FORMAT_9: [Feature; 6] = [
 /// With each mix of builds, every node leads once, publishes go on while a node is down, and a node receives a snapshot.
 const FAULTS: [Fault; 3] = [Fault::TransferLeader, Fault::KillLeader, Fault::LoseDisk];
 
-#[tokio::test]
-#[ignore = "needs the last release: run `make upgrade`"]
-async fn a_rolling_upgrade_from_format_6_that_begins_while_a_node_is_down_keeps_the_guarantees() {
-    let mut upgrade = Box::pin(RollingUpgrade::start(6, &FEATURES_OF_FORMAT_6)).await;
-    upgrade.upgrade_first_node_while_last_is_down().await;
-    Box::pin(upgrade.complete_and_roll_back()).await;
+/// How nodes prove to each other that they belong to the cluster. Each combination has a handshake of its own.
+#[derive(Clone, Copy, Debug)]
+enum PeerCredential {
+    Secret,
+    Certificate,
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
-async fn a_rolling_upgrade_from_format_9_keeps_the_guarantees() {
-    let mut upgrade = Box::pin(RollingUpgrade::start(9, &all_features())).await;
-    upgrade.restart(0, &program_under_test()).await;
-    Box::pin(upgrade.complete_and_roll_back()).await;
+async fn a_rolling_upgrade_without_a_secret_keeps_the_guarantees() {
+    upgrade_and_roll_back(&[], &[]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
-async fn a_rolling_upgrade_from_format_11_keeps_the_guarantees() {
-    let mut upgrade = Box::pin(RollingUpgrade::start(BASELINE, &all_features())).await;
-    upgrade.restart(0, &program_under_test()).await;
-    Box::pin(upgrade.complete_and_roll_back()).await;
+async fn a_rolling_upgrade_with_a_secret_keeps_the_guarantees() {
+    upgrade_and_roll_back(&[PeerCredential::Secret], &FAULTS).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the last release: run `make upgrade`"]
+async fn a_rolling_upgrade_with_certificates_keeps_the_guarantees() {
+    upgrade_and_roll_back(&[PeerCredential::Certificate], &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the last release: run `make upgrade`"]
+async fn a_rolling_upgrade_with_a_secret_and_certificates_keeps_the_guarantees() {
+    upgrade_and_roll_back(&[PeerCredential::Secret, PeerCredential::Certificate], &FAULTS).await;
 }
 
 #[tokio::test]
@@ -108,26 +107,24 @@ async fn an_ephemeral_node_joins_the_last_release_and_stays_ephemeral_through_a_
     cluster.wait_for_views("it is ephemeral", |view| view.ids(|member| member.ephemeral) == [id]).await;
 }
 
-#[tokio::test]
-#[ignore = "needs the last release: run `make upgrade`"]
-async fn during_a_rolling_upgrade_the_status_names_the_nodes_whose_links_are_not_encrypted() {
-    let mut cluster = Cluster::without_nodes(&[]);
-    cluster.share_secret();
-    for program in [old_build(), program_under_test()] {
-        let node = cluster.prepare_next();
-        cluster.nodes[node].set_program(&program);
-        cluster.nodes[node].start().await;
+/// Upgrades one node after another, with `faults` in each mix of builds. Then takes all back to the last release, and
+/// checks the guarantees.
+async fn upgrade_and_roll_back(credentials: &[PeerCredential], faults: &[Fault]) {
+    let mut upgrade = Box::pin(RollingUpgrade::start(credentials)).await;
+
+    upgrade.restart(0, &program_under_test()).await;
+    for node in 1..3 {
+        for &fault in faults {
+            upgrade.inject(fault).await;
+        }
+        assert_long_key_is_deduplicated(&upgrade.testbed.cluster, node).await;
+        upgrade.restart(node, &program_under_test()).await;
     }
 
-    let health = wait_for_finding(&cluster.client, cluster.url(1), "links_unencrypted", true).await;
-    assert_eq!(health["status"], "ok");
-    let status = cluster.nodes[1].admin(&["status"]).await;
-    assert!(status.contains("The links of node 1 aren't encrypted"), "{status}");
-
-    cluster.nodes[0].kill();
-    cluster.nodes[0].set_program(&program_under_test());
-    cluster.nodes[0].start().await;
-    wait_for_finding(&cluster.client, cluster.url(1), "links_unencrypted", false).await;
+    for node in 0..3 {
+        upgrade.restart(node, &old_build()).await;
+    }
+    Box::pin(upgrade.finish()).await;
 }
 
 /// Three nodes under the load of a chaos scenario, and of the last release's clients.
@@ -138,70 +135,39 @@ struct RollingUpgrade {
 }
 
 impl RollingUpgrade {
-    /// Starts all nodes with the last release, and asserts that the load leaves them at this data format.
-    async fn start(format: u64, features: &[Feature]) -> Self {
+    /// Starts all nodes with the last release.
+    async fn start(credentials: &[PeerCredential]) -> Self {
         let old = old_build();
         let seed = numbers("REPL_CHAOS_SEED").pop().unwrap_or(1);
         let new = program_under_test();
-        print_progress(&format!("seed {seed}, format {format}: from {} to {}", old.display(), new.display()));
+        print_progress(&format!("seed {seed}, {credentials:?}: from {} to {}", old.display(), new.display()));
 
         let scenario = Scenario {
-            features: features.iter().copied().collect(),
+            features: FEATURES.into(),
             paces: vec![Pace::Fast, Pace::Resuming],
             phases: FAULTS.map(FaultPhase::instant).into(),
             ..Scenario::minimal(seed)
         };
         let mut testbed = Testbed::new(scenario, &old).await;
-        if format < BASELINE {
-            testbed.cluster.configure(vec![BOOTSTRAP_COMPATIBLE.to_owned()], None);
+        for credential in credentials {
+            match credential {
+                PeerCredential::Secret => testbed.cluster.share_secret(),
+                PeerCredential::Certificate => share_certificate(&mut testbed.cluster),
+            }
         }
-        testbed.cluster.share_secret();
         testbed.start_nodes().await;
-        testbed.cluster.nodes.iter_mut().for_each(|node| node.remove_flag(BOOTSTRAP_COMPATIBLE));
 
         let run = Run::start(&testbed, &testbed.context()).await;
         let clients = ReleasedClient::start_all(&testbed.cluster).await;
         let mut upgrade = Self { clients, run, testbed };
 
-        // One node begins with a snapshot of the old format.
+        // One node begins with a snapshot of the last release.
         upgrade.inject(Fault::LoseDisk).await;
-        assert_eq!(upgrade.format(0).await, Some(format));
         upgrade
     }
 
-    /// The format must rise without the node that is down, which then returns with the last release.
-    async fn upgrade_first_node_while_last_is_down(&mut self) {
-        let [first, _, last] = &mut self.testbed.cluster.nodes[..] else { unreachable!("there are three nodes") };
-        last.kill();
-        assert_eq!(first.stop().await, Some(0), "the exit code after SIGTERM");
-        first.set_program(&program_under_test());
-        first.start().await;
-        self.wait_for_baseline(0).await;
-        self.wait_for_clients().await;
-
-        self.testbed.cluster.nodes[2].start().await;
-        self.testbed.wait_for_recovery().await;
-    }
-
-    /// Continues after the first node's upgrade. Upgrades the others, takes all back to the last release, and checks the
-    /// guarantees.
-    async fn complete_and_roll_back(mut self) {
-        for node in 0..3 {
-            self.wait_for_baseline(node).await;
-        }
-
-        for node in 1..3 {
-            for fault in FAULTS {
-                self.inject(fault).await;
-            }
-            assert_long_key_is_deduplicated(&self.testbed.cluster, node).await;
-            self.restart(node, &program_under_test()).await;
-        }
-
-        for node in 0..3 {
-            self.restart(node, &old_build()).await;
-        }
-
+    /// Ends the load, and checks the guarantees.
+    async fn finish(self) {
         let Self { clients, run, mut testbed } = self;
         for client in clients {
             client.stop(&testbed.cluster).await;
@@ -230,20 +196,17 @@ impl RollingUpgrade {
             client.wait_for_progress().await;
         }
     }
-
-    async fn wait_for_baseline(&self, node: usize) {
-        let what = format!("node-{} is at format {BASELINE}", node + 1);
-        wait_until(&what, async || self.format(node).await.filter(|format| *format == BASELINE)).await;
-    }
-
-    async fn format(&self, node: usize) -> Option<u64> {
-        let cluster = &self.testbed.cluster;
-        cluster.client.get(cluster.url(node), "/cluster").await.json()["format"]["version"].as_u64()
-    }
 }
 
-fn all_features() -> Vec<Feature> {
-    [&FEATURES_OF_FORMAT_6[..], &FEATURES_OF_FORMAT_9].concat()
+/// Gives all nodes a certificate for their common address.
+fn share_certificate(cluster: &mut Cluster) {
+    let authority = TestCa::new();
+    let trusted = authority.write_certificate(&cluster.path(""), "peer-authority");
+    let files = authority.issue(&cluster.path(""), "peer", &["127.0.0.1"]);
+
+    let flags = [("--peer-tls-ca", trusted), ("--peer-tls-cert", files.certificate), ("--peer-tls-key", files.key)];
+    let arguments = flags.map(|(flag, file)| format!("{flag}={}", file.display()));
+    cluster.configure(arguments.into(), None);
 }
 
 /// The path of the old program, from `REPL_UPGRADE_FROM`. `make test-upgrade` builds that program.

@@ -318,11 +318,6 @@ impl Node {
         self.arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
     }
 
-    /// Removes an argument that takes no value.
-    pub(crate) fn remove_flag(&mut self, flag: &str) {
-        self.arguments.retain(|argument| argument != flag);
-    }
-
     /// Replaces `--bootstrap` and `--join` in the arguments, so that the node joins through `peers` when it has no
     /// data.
     pub(crate) fn join_via(&mut self, peers: &[String]) {
