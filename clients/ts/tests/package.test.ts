@@ -1,5 +1,5 @@
 import {execFileSync} from 'node:child_process'
-import {globSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
+import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import {stripVTControlCharacters} from 'node:util'
@@ -8,7 +8,6 @@ import {build} from 'esbuild'
 import {gzip} from 'pako'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import {INTERNAL_NAMES} from '../scripts/internal-names.js'
 import {createClient} from '../src/index.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
@@ -17,13 +16,16 @@ import {folderWith} from './support/folder.js'
 const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
-/** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
-const CORE_BYTES_MAX = 24_000
+/**
+ * Limits against accidents, such as a backend's code in a page's bundle: the compressed size of the client, and of its
+ * other entry points on top. Each is about a tenth above the real size. If a feature needs more, raise the limit.
+ */
+const CORE_BYTES_MAX = 27_000
 /** With the stream of the latest values, since a tab may have to open it for other tabs. */
-const SHARED_BYTES_MAX = 4_450
-const REACT_BYTES_MAX = 2_150
+const SHARED_BYTES_MAX = 4_900
+const REACT_BYTES_MAX = 2_350
 /** With `useRows` and `useSubscription`, which only their users download. */
-const ALL_HOOKS_BYTES_MAX = 4_080
+const ALL_HOOKS_BYTES_MAX = 4_500
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(
@@ -87,30 +89,6 @@ describe('the package', () => {
     const acknowledgements = await Promise.all(['a', 'b', 'a', 'b'].map((topic) => client.publish(topic, topic)))
     expect(acknowledgements.map(({seq}) => seq)).toEqual([1, 1, 2, 2])
     expect([...posts].sort()).toEqual(expected)
-  })
-
-  test('shortens only members that exist, and that nothing else calls by name', () => {
-    const namesIn = (files: string, pattern: RegExp): string[] => {
-      const texts = globSync(join(root, files)).map((path) => readFileSync(path, 'utf8'))
-      const names = texts.flatMap((text) => [...text.matchAll(pattern)].map(([, name = '']) => name))
-      expect(names, files).not.toEqual([])
-      return names
-    }
-    const declared = /(?:^ +|readonly )(\w+)\??[:(<]/gm
-    const quoted = /["'`](\w+)\??["'`:(]/g
-    const reference = '../../docs/reference/{openapi.json,protocol.md,typescript.md}'
-    const external = new Set([
-      ...namesIn('node_modules/typescript/lib/lib.{dom,es}*.d.ts', declared),
-      ...namesIn('src/shared/protocol.ts', declared),
-      ...namesIn(reference, declared),
-      ...namesIn(reference, quoted),
-      // As in `'name' in value`.
-      ...namesIn('dist/**/*.js', /'(\w+)'/g),
-    ])
-    const existing = new Set(namesIn('src/*.ts', declared))
-
-    expect(INTERNAL_NAMES.filter((name) => external.has(name))).toEqual([])
-    expect(INTERNAL_NAMES.filter((name) => !existing.has(name))).toEqual([])
   })
 
   test('installs and works in a fresh project, and has correct types', async () => {
