@@ -68,7 +68,6 @@ pub(crate) enum FindingCode {
     RemovedNode,
     JoinAddressReused,
     TaskRestarted,
-    LinksUnencrypted,
     RequestFlood,
     #[serde(other)]
     Other,
@@ -124,7 +123,6 @@ impl FindingCode {
             Self::ClockSkew => "clock-skew",
             Self::RemovedNode => "a-removed-node-was-restarted",
             Self::TaskRestarted => "a-background-task-was-restarted",
-            Self::LinksUnencrypted => "a-link-is-not-encrypted",
             Self::RequestFlood => "a-flood-of-requests-without-permission",
             Self::Other => "where-to-look-first",
         }
@@ -527,7 +525,6 @@ impl Finding {
             FindingCode::ConnectionLimit => format!("Node {id} no longer refuses streams"),
             FindingCode::StreamHeadroomLow => "The warning about room for streams has ended".to_owned(),
             FindingCode::LimitReached => format!("Node {id} no longer refuses clients at a limit"),
-            FindingCode::LinksUnencrypted => format!("Node {id} no longer has unencrypted links"),
             FindingCode::RequestFlood => format!("Node {id} no longer refuses requests for lack of memory"),
             FindingCode::IssuerUnreachable => format!("Node {id} reaches the token issuer again"),
             FindingCode::AuthUnreachable | FindingCode::AuthResponseInvalid => {

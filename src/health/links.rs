@@ -1,8 +1,7 @@
-//! The findings about peer addresses that are unreachable or belong to another cluster, and about unencrypted links.
+//! The findings about peer addresses that are unreachable or belong to another cluster.
 
 use uuid::Uuid;
 
-use super::Severity;
 use super::finding::{Finding, FindingCode};
 use crate::domain::NodeId;
 
@@ -33,15 +32,6 @@ impl Finding {
         let advice =
             "Repair DNS before you restart or move any node. Until then, nodes use the last addresses that they know.";
         Self { cause: Some(cause), ..Self::new(FindingCode::NameUnresolved, Some(node), text, advice) }
-    }
-
-    /// This is only a notice, so that a rolling upgrade that waits for a healthy cluster goes on.
-    pub(crate) fn links_unencrypted(node: NodeId) -> Self {
-        let text = format!("The links of node {node} aren't encrypted, because it runs 0.9.0.");
-        Self {
-            status: Severity::Ok,
-            ..Self::new(FindingCode::LinksUnencrypted, Some(node), text, "Upgrade that node.")
-        }
     }
 
     pub(super) fn leader_unreachable(node: NodeId, leader: NodeId, cause: String) -> Self {

@@ -76,8 +76,6 @@ impl Health {
             .chain(headroom::finding(observations))
             .chain(access::finding(observations))
             .collect();
-        // The others' reports about this node may be from before its upgrade.
-        findings.retain(|finding| finding.key() != (FindingCode::LinksUnencrypted, Some(observations.node.get())));
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
         // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());

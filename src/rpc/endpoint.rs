@@ -7,7 +7,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use super::clear_text::ClearTextPeers;
 use super::last_contact::LastContact;
 use super::secret::Secret;
 use crate::domain::NodeId;
@@ -29,7 +28,6 @@ pub struct Endpoint {
     pub given_up: Arc<AtomicU64>,
     /// When something was last received from each node.
     pub last_contact: LastContact,
-    pub clear_text_peers: ClearTextPeers,
     /// Runs every task of a connection, so that stopping can wait for them.
     pub tasks: TaskTracker,
     /// Closes all connections.

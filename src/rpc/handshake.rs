@@ -9,9 +9,9 @@
 //! ```
 //!
 //! Nodes that have a secret but no certificates encrypt everything after the challenge: the hello offers that, and the
-//! challenge agrees. The *callee* is the TLS client, and the caller has a [`ThrowawayKey`]. The flights of TLS thus travel
-//! with the last three messages, and add no round trip to a failover. No TLS key depends on the secret, so a secret that
-//! leaks doesn't decrypt recorded traffic.
+//! challenge agrees. Either side refuses the other if it doesn't. The *callee* is the TLS client, and the caller has a
+//! [`ThrowawayKey`]. The flights of TLS thus travel with the last three messages, and add no round trip to a failover. No
+//! TLS key depends on the secret, so a secret that leaks doesn't decrypt recorded traffic.
 //!
 //! A proof is the HMAC of a label, the hello, the challenge and that key, so it is valid only for this connection, this
 //! direction and exactly these claims. The secret itself is never sent. The caller proves first, so an unauthenticated caller
@@ -62,6 +62,12 @@ pub enum HandshakeError {
     /// TLS failed between nodes that have no certificates, so no setting is at fault.
     #[error("the encrypted handshake was altered on its way: check the proxies and firewalls between the nodes")]
     Altered(#[source] io::Error),
+    /// The other side has a secret, but neither offers nor agrees to encrypt. `node` is its id, if that is known.
+    #[error(
+        "{} does not encrypt its links: upgrade that node to 0.10.0 or later",
+        node.map_or("the other side".to_owned(), |node| format!("node {node}"))
+    )]
+    Unencrypted { node: Option<NodeId> },
     #[error("the other side did not finish the handshake within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Timeout,
     #[error("the connection failed during the handshake")]
@@ -171,7 +177,12 @@ async fn initiate_without_timeout(
     challenge.outcome.map_err(HandshakeError::Refused)?;
 
     let mut transcript = Transcript::new(local, &hello, &challenge);
-    if local.wants_encryption() && challenge.agrees_to_encrypt() {
+    if local.wants_encryption() {
+        // This comes before the proof, which must never travel in clear text between such nodes.
+        if !challenge.agrees_to_encrypt() {
+            return Err(HandshakeError::Unencrypted { node: to });
+        }
+
         let key = ThrowawayKey::generate();
         transcript.bind_to_tls_key(key.public());
         socket = Box::new(key.accept(socket, &transcript.caller_proof()).await?);
@@ -186,9 +197,6 @@ async fn initiate_without_timeout(
     }
     finished.outcome.map_err(HandshakeError::Refused)?;
 
-    if let Some(node) = to.filter(|_| local.wants_encryption()) {
-        local.clear_text_peers.record(node, challenge.agrees_to_encrypt());
-    }
     Ok(transcript.into_link(socket, Side::Caller))
 }
 
@@ -214,11 +222,19 @@ async fn accept_without_timeout(
         Ok(channel) => channel,
         Err(refusal) => return Err(refuse(&mut socket, &Challenge::new(Err(refusal)).encode(), refusal).await),
     };
+
+    let encrypts = local.wants_encryption();
+    if encrypts && !hello.offers_encryption {
+        // Such a caller can decode no newer refusal, and explains this one as "upgrade the older one".
+        let refusal = Refusal::Version { called: VERSION };
+        send_and_close(&mut socket, &Challenge::new(Err(refusal)).encode()).await;
+        return Err(HandshakeError::Unencrypted { node: hello.from });
+    }
+
     if callers == Callers::Joining && channel != Channel::Join {
         return pending().await;
     }
 
-    let encrypts = local.wants_encryption() && hello.offers_encryption;
     let challenge = if encrypts { Challenge::agreeing_to_encrypt() } else { Challenge::new(Ok(())) };
     send(&mut socket, &challenge.encode()).await?;
 

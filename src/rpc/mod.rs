@@ -14,8 +14,8 @@
 //! - Nodes that have reached each other need no DNS. A remembered address is verified before it is called as a member,
 //!   and only calls between nodes use one (`dial`).
 //! - With a [`Secret`], both sides prove that they know it before anything else happens, and a frame that is forged,
-//!   changed, replayed, dropped or reordered is detected. Frames are encrypted with TLS, unless the other side runs
-//!   0.9.0 (`clear_text`).
+//!   changed, replayed, dropped or reordered is detected. Frames are always encrypted with TLS: a node that won't
+//!   encrypt is refused.
 //! - With certificates, the cluster's own CA proves who is a node. A caller that says it is a member needs a certificate
 //!   for that member's address.
 //!
@@ -23,7 +23,6 @@
 
 mod call_error;
 mod calls;
-mod clear_text;
 mod client;
 mod dial;
 mod endpoint;

@@ -9,7 +9,8 @@ use super::mac::{FrameMac, MacKey};
 pub(super) struct Transcript {
     key: MacKey,
     messages: Vec<u8>,
-    /// Whether frames need tags. They don't without a secret, or if the secret has authenticated the TLS connection.
+    /// Whether frames need tags, as they do between nodes with both a secret and certificates. With only a secret, the
+    /// proofs have authenticated the TLS connection.
     needs_tags: bool,
 }
 

@@ -12,7 +12,7 @@ use crate::domain::Timestamp;
 use crate::forward_auth::ForwardAuth;
 use crate::health::{AccessSettings, Finding};
 use crate::http::{Limit, Limits, Metrics};
-use crate::node::{ClusterView, Node, NodeState};
+use crate::node::{ClusterView, Node};
 use crate::outbox::Outbox;
 use crate::tls::{Acceptor, MutualTls};
 
@@ -62,16 +62,9 @@ impl HealthChecks {
                 auth_errors.outage.map(|error| Finding::auth_unreachable(id, error)),
                 auth_errors.invalid.map(|error| Finding::auth_response_invalid(id, error)),
             ];
-            let clear_text_peers = &node.endpoint().clear_text_peers;
-            let unencrypted = node
-                .cluster()
-                .nodes
-                .into_iter()
-                .filter(|peer| peer.state == NodeState::Up && clear_text_peers.contains(peer.id));
             let findings = findings
                 .into_iter()
                 .flatten()
-                .chain(unencrypted.map(|peer| Finding::links_unencrypted(peer.id)))
                 .chain(webhook::findings(&node))
                 .chain(outbox::findings(&self.outbox, id));
 

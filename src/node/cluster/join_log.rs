@@ -140,9 +140,9 @@ fn explain_connect_error(error: &ConnectError, setting: &str) -> JoinProblem {
             with_causes(error)
         )),
         ConnectError::Handshake(error @ HandshakeError::Altered(_)) => Transient(with_causes(error)),
-        ConnectError::Handshake(error @ (HandshakeError::Refused(_) | HandshakeError::Impostor)) => {
-            Misconfiguration(with_causes(error))
-        }
+        ConnectError::Handshake(
+            error @ (HandshakeError::Refused(_) | HandshakeError::Impostor | HandshakeError::Unencrypted { .. }),
+        ) => Misconfiguration(with_causes(error)),
     }
 }
 

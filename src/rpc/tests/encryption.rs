@@ -1,15 +1,13 @@
-//! A man in the middle between nodes that share a secret, and nodes of 0.9.0, which can't encrypt.
+//! A man in the middle between nodes that share a secret, and nodes that won't encrypt.
 
 use std::ops::Range;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex, split};
 use tokio::time::{Instant, sleep_until};
 
-use super::super::frame::Decoder;
 use super::super::handshake::{accept, initiate};
-use super::super::hello::{Challenge, Finished, Hello, PREFIX_BYTES};
+use super::super::hello::{Challenge, Finished, Hello, PREFIX_BYTES, VERSION};
 use super::super::last_contact::ContactRecorder;
-use super::super::transcript::{Side, Transcript};
 use super::*;
 use crate::tls::ThrowawayKey;
 
@@ -233,40 +231,31 @@ async fn a_relay_that_ends_tls_itself_gets_no_link_and_no_proof_from_the_callee(
     assert!(matches!(callee, Err(HandshakeError::Refused(Refusal::SecretMismatch))));
 }
 
-/// The caller's side of the handshake in 0.9.0.
-async fn call_in_clear_text(mut pipe: DuplexStream) -> Link {
-    let local = node(1, Some(SECRET));
-    let hello = Hello { offers_encryption: false, ..Hello::new(&local, Channel::Append, None) }.encode();
-    pipe.write_all(&hello).await.expect("sent");
-    let mut challenge = [0; CHALLENGE_BYTES];
-    pipe.read_exact(&mut challenge).await.expect("a challenge");
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_offers_no_encryption_is_refused_and_named() {
+    let (mut caller, callee) = duplex(PIPE_BYTES);
+    let hello = Hello { offers_encryption: false, ..Hello::new(&node(1, Some(SECRET)), Channel::Append, None) };
+    caller.write_all(&hello.encode()).await.expect("sent");
 
+    let error = answer(callee, Some(SECRET)).await.map(drop).expect_err("refused");
+    assert_eq!(error.to_string(), "node 1 does not encrypt its links: upgrade that node to 0.10.0 or later");
+
+    let mut challenge = [0; CHALLENGE_BYTES];
+    caller.read_exact(&mut challenge).await.expect("a refusal");
     let challenge = Challenge::decode(challenge.last_chunk().expect("longer")).expect("a challenge");
-    let transcript = Transcript::new(&local, &hello, &challenge);
-    pipe.write_all(&transcript.caller_proof()).await.expect("sent");
-    pipe.read_exact(&mut [0; Finished::BYTES]).await.expect("an outcome");
-    transcript.into_link(Box::new(pipe), Side::Caller)
+    assert_eq!(challenge.outcome, Err(Refusal::Version { called: VERSION }));
 }
 
-#[tokio::test]
-async fn a_frame_in_clear_text_is_valid_only_in_its_direction_and_on_its_connection() {
-    let links = async || {
-        let (caller, callee) = duplex(PIPE_BYTES);
-        let (caller, callee) = tokio::join!(call_in_clear_text(caller), answer(callee, Some(SECRET)));
-        (caller, callee.expect("admitted"))
-    };
-    let (mut caller, callee) = links().await;
-    let (other_caller, other_callee) = links().await;
+#[tokio::test(start_paused = true)]
+async fn a_callee_that_does_not_agree_to_encrypt_is_named_and_gets_no_proof() {
+    let (caller, mut callee) = duplex(PIPE_BYTES);
+    callee.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
 
-    let mut sent = BytesMut::new();
-    Frame::Heartbeat.encode(caller.sending.as_mut(), &mut sent);
-    let decode = |link: Link| {
-        let mut decoder = Decoder::new(link.receiving);
-        decoder.read_buffer().extend_from_slice(&sent);
-        decoder.next()
-    };
-    assert_eq!(decode(callee), Ok(Some(Frame::Heartbeat)));
-    for link in [caller, other_callee, other_caller] {
-        assert_eq!(decode(link), Err(FrameError::Tag));
-    }
+    let result = initiate(Box::new(caller), &node(1, Some(SECRET)), Channel::Append, Some(NodeId::new(2))).await;
+    let error = result.map(drop).expect_err("refused");
+    assert_eq!(error.to_string(), "node 2 does not encrypt its links: upgrade that node to 0.10.0 or later");
+
+    let mut received = Vec::new();
+    callee.read_to_end(&mut received).await.expect("closed");
+    assert_eq!(received.len(), HELLO_BYTES);
 }

@@ -6,6 +6,7 @@ use super::super::handshake::{accept, initiate};
 use super::super::hello::{Challenge, Finished, Hello, MAGIC, PREFIX_BYTES, VERSION};
 use super::*;
 use crate::rpc::Callers;
+use crate::tls::ThrowawayKey;
 
 type CallerResult = Result<(), HandshakeError>;
 type CalleeResult = Result<PeerHello, HandshakeError>;
@@ -184,7 +185,8 @@ async fn a_called_node_that_does_not_know_the_secret_is_detected() {
     let impostor = async move {
         let mut unread = [0; PREFIX_BYTES + Hello::REST_BYTES];
         server.read_exact(&mut unread).await.expect("a hello");
-        server.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
+        server.write_all(&Challenge::agreeing_to_encrypt().encode()).await.expect("sent");
+        let (mut server, _) = ThrowawayKey::connect(server).await.expect("TLS");
         server.read_exact(&mut [0; 32]).await.expect("a proof");
         server.write_all(&Finished { outcome: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
     };

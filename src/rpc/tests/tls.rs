@@ -1,7 +1,10 @@
 //! Mutual TLS between nodes.
 
 use tempfile::TempDir;
+use tokio::io::duplex;
 
+use super::super::frame::Decoder;
+use super::super::handshake::{accept, initiate};
 use super::*;
 use crate::text::Input;
 use crate::tls::MutualTls;
@@ -60,6 +63,36 @@ async fn nodes_with_certificates_of_one_authority_need_no_secret_and_may_have_on
             [1, 2].map(|number| Endpoint { secret: node(1, secret).secret, ..cluster.node(number, "127.0.0.1") });
         let hello = call(caller, callee, Channel::Append).await.expect("admitted");
         assert_eq!((hello.from, hello.certificate_matches()), (Some(NodeId::new(1)), true));
+    }
+}
+
+#[tokio::test]
+async fn with_a_secret_and_certificates_a_frame_is_valid_only_in_its_direction_and_on_its_connection() {
+    let cluster = Cluster::new();
+    let [one, two] =
+        [1, 2].map(|number| Endpoint { secret: node(1, Some(SECRET)).secret, ..cluster.node(number, "127.0.0.1") });
+    let links = async || {
+        // The pipe stands for the TLS connection, which precedes the handshake.
+        let (caller, callee) = duplex(1024);
+        let (caller, callee) = tokio::join!(
+            initiate(Box::new(caller), &one, Channel::Append, None),
+            accept(Box::new(callee), &two, Callers::All, |_| true),
+        );
+        (caller.expect("admitted"), callee.expect("admitted").1)
+    };
+    let (mut caller, callee) = links().await;
+    let (other_caller, other_callee) = links().await;
+
+    let mut sent = BytesMut::new();
+    Frame::Heartbeat.encode(caller.sending.as_mut(), &mut sent);
+    let decode = |link: Link| {
+        let mut decoder = Decoder::new(link.receiving);
+        decoder.read_buffer().extend_from_slice(&sent);
+        decoder.next()
+    };
+    assert_eq!(decode(callee), Ok(Some(Frame::Heartbeat)));
+    for link in [caller, other_callee, other_caller] {
+        assert_eq!(decode(link), Err(FrameError::Tag));
     }
 }
 
