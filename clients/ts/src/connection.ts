@@ -112,7 +112,7 @@ export function connect(
 
   const open = async (init: object | undefined): Promise<void> => {
     const headers = {Accept: 'text/event-stream', ...authorization(token), ...(cursor && {'Last-Event-ID': cursor})}
-    // The path already has a query string, so `&` is safe. Nodes that can't compress ignore the parameter.
+    // The path already has a query string, so `&` is safe.
     if (context.compress) path += '&compress=gzip'
     const response = await (context.usesXhr()
       ? fetchWithXhr(url + path, {headers, signal, withCredentials: context.credentials === 'include'}, onTruncated)

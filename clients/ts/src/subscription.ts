@@ -35,7 +35,7 @@ export interface SubscribeOptions extends GapOptions {
    * Pass the import {@link latest}. The subscription starts with the newest message of each topic, and skips to the
    * newest ones whenever the link, your loop or a reconnect falls behind. Messages then keep their order only within a
    * topic. `onDeleted` reports each topic that has lost its value, however long the client was offline. The subscription
-   * takes no `from`, and has no `cursor`. It needs nodes of 0.10.0 or later.
+   * takes no `from`, and has no `cursor`.
    */
   readonly latest?: Latest | false | undefined
   /** Called when a topic is deleted. The subscription continues if the topic is created again. */
