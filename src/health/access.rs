@@ -20,13 +20,10 @@ pub(crate) struct AccessSettings {
     pub(crate) key_check_values: Option<BTreeSet<u64>>,
     pub(crate) auto_create: bool,
     /// The templates of `--user-subscribe`.
-    #[serde(default)]
     pub(crate) user_subscribe: BTreeSet<String>,
     /// Likewise for `--user-publish`.
-    #[serde(default)]
     pub(crate) user_publish: BTreeSet<String>,
     /// Likewise for the rules of `--token-reject-claim`.
-    #[serde(default)]
     pub(crate) token_reject_claim: BTreeSet<String>,
 }
 

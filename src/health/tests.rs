@@ -143,9 +143,6 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
     let subscribing = |template: &str| AccessSettings { user_subscribe: [template.to_owned()].into(), ..from_url() };
     let publishing = || AccessSettings { user_publish: ["a:{sub}".to_owned()].into(), ..from_url() };
     let rejecting = || AccessSettings { token_reject_claim: ["sts=pending".to_owned()].into(), ..from_url() };
-    let of_release_0_7 = || {
-        serde_json::from_str(r#"{"requiresCredentials":true,"keyCheckValues":null,"autoCreate":false}"#).expect("valid")
-    };
     let no_common_key = Some("Nodes 1 and 2 have no token key in common.");
 
     for (first, second, expected) in [
@@ -153,12 +150,11 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
         (keys(&[1]), keys(&[1, 2]), None),
         (keys(&[1]), from_url(), None),
         (keys(&[]), keys(&[]), None),
-        (from_url(), of_release_0_7(), None),
         (subscribing("a:{sub}"), subscribing("a:{sub}"), None),
         (subscribing("a:{sub}"), subscribing("b:{sub}"), Some("Nodes 1 and 2 differ in `--user-subscribe`.")),
-        (publishing(), of_release_0_7(), Some("Nodes 1 and 2 differ in `--user-publish`.")),
+        (publishing(), from_url(), Some("Nodes 1 and 2 differ in `--user-publish`.")),
         (rejecting(), rejecting(), None),
-        (rejecting(), of_release_0_7(), Some("Nodes 1 and 2 differ in `--token-reject-claim`.")),
+        (rejecting(), from_url(), Some("Nodes 1 and 2 differ in `--token-reject-claim`.")),
         (keys(&[1]), keys(&[2]), no_common_key),
         (keys(&[1]), keys(&[]), no_common_key),
         (keys(&[1]), open(), Some("Node 2 requires no token or session, but node 1 does.")),

@@ -82,8 +82,7 @@ pub(super) fn command() -> Command {
         .arg(
             switch(
                 "latest",
-                "Start with the newest message of each topic, and skip to the newest after falling behind. Needs \
-                 nodes of 0.10.0 or later",
+                "Start with the newest message of each topic, and skip to the newest after falling behind",
             )
             .conflicts_with_all(["from", "tail"]),
         )

@@ -39,7 +39,7 @@ calls! {
         kind::USER => AskUser -> UserReply,
         kind::STREAMS => ListStreams -> Vec<StreamSummary>,
         kind::STREAM_COUNTS => CountStreams -> Vec<u64>,
-        kind::JOIN_EPHEMERAL => JoinEphemeral -> Result<JoinReply, Vec<NodeId>>,
+        kind::JOIN_EPHEMERAL => JoinEphemeral -> Result<JoinReply, NoError>,
         kind::LEAVE => Leave -> AnnounceReply,
         kind::REBALANCE => Rebalance -> u64,
         kind::PROFILES => AskProfiles -> Vec<Option<Profile>>,
@@ -195,12 +195,15 @@ pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
-/// Asks the cluster to admit a new node as an ephemeral node. Only 0.9.0 sends the error, in a cluster
-/// below data format 11. It lists the members that haven't reported their format.
+/// Asks the cluster to admit a new node as an ephemeral node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinEphemeral {
     pub(crate) member: ClusterNode,
 }
+
+/// The error of a call whose response is encoded as a `Result`, although it can't fail.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum NoError {}
 
 /// An ephemeral node asks to be removed.
 #[derive(Debug, Serialize, Deserialize)]
@@ -225,7 +228,6 @@ pub(crate) struct Discover {
 pub(crate) enum Discovered {
     NewNode {
         peer: BootstrapPeer,
-        #[serde(deserialize_with = "default_if_absent")]
         requires_credentials: bool,
     },
     /// A member of an existing cluster.
@@ -311,7 +313,12 @@ mod tests {
             ["01036f6e65019ce380e491e4baa484bb8feaeca2c6b2f715b3c0a48bb7adeb5b0103", "000700"],
         );
         let ephemeral = JoinEphemeral { member: member.clone() };
-        check_encoding(&ephemeral, &Err(vec![node]), 25, ["03613a3108687474703a2f2f6101", "010102"]);
+        check_encoding(
+            &ephemeral,
+            &Ok(JoinReply::NotLeader { leader: None }),
+            25,
+            ["03613a3108687474703a2f2f6101", "000100"],
+        );
         check_encoding(&Rebalance, &300, 27, ["", "ac02"]);
         check_encoding(&Leave { node }, &AnnounceReply::Done, 26, ["02", "00"]);
         check_encoding(

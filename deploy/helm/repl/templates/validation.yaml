@@ -1,7 +1,7 @@
 {{- /* Rejects the values that can't work, beyond what values.schema.json can express. It renders nothing. */ -}}
 {{- $name := include "repl.name" . }}
 
-{{- /* Another name would abandon the volumes. `chart` tells several dependencies apart, and 0.9.0 lacks it. */}}
+{{- /* Another name would abandon the volumes. The annotation `chart` tells several dependencies apart. */}}
 {{- $chart := dir .Template.BasePath }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
   {{- $isOfRelease := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name }}
