@@ -46,7 +46,7 @@ mod tests {
                     let sender = sender.clone();
                     tokio::spawn(async move {
                         while let Some(request) = connection.next_request().await {
-                            let _ = sender.send((connection.hello().channel(), request));
+                            let _ = sender.send((connection.hello().channel, request));
                         }
                     });
                 }

@@ -23,7 +23,7 @@ pub(super) struct Registration(Arc<AtomicBool>);
 impl Forwarders {
     /// Makes a connection the newest one of its node. Returns `None` if the connection isn't for forwarded writes.
     pub(super) fn register(&self, hello: &PeerHello) -> Option<Registration> {
-        if hello.channel() != Channel::Forward {
+        if hello.channel != Channel::Forward {
             return None;
         }
 

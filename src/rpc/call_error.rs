@@ -52,9 +52,8 @@ pub enum Unanswered {
     Lost(#[source] Arc<LinkError>),
     #[error("no response within {} ms", waited.as_millis())]
     Expired { waited: Duration },
-    /// The peer received the call and dropped it.
     #[error("the peer dropped the call")]
-    GivenUp,
+    Dropped,
 }
 
 /// Why there is no connection.

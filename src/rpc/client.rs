@@ -21,7 +21,7 @@ use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, InFlightBytes, Link, LinkError};
 use super::send_gate::SendGate;
 
-/// A client for one node and channel (traffic class). Cheap to clone; dropping the last clone disconnects.
+/// A client for one node and channel. Cheap to clone; dropping the last clone disconnects.
 ///
 /// A call connects if there is no connection, and calls that come meanwhile share it. Nothing is retried and nothing
 /// happens in the background: retrying is up to the caller.
@@ -180,7 +180,7 @@ impl fmt::Debug for Pending {
 /// Makes a connection and runs it until it ends.
 async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationToken) {
     let peer = &params.target.address;
-    let channel = params.target.channel();
+    let channel = params.target.channel;
 
     let error = match close.run_until_cancelled(dial(&params.local, &params.target)).await {
         None => LinkError::Released, // Closed by this side.
@@ -223,7 +223,7 @@ async fn receive(mut reader: FrameReader, calls: &Calls) -> LinkError {
     loop {
         match reader.next().await {
             Ok(Frame::Response { id, payload }) => calls.complete(id, Ok(payload)),
-            Ok(Frame::RequestDropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
+            Ok(Frame::RequestDropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::Dropped))),
             Ok(Frame::Heartbeat) => calls.record_heartbeat(),
             Ok(Frame::Request { .. }) => return LinkError::Unexpected,
             Err(error) => return error,

@@ -111,7 +111,7 @@ async fn shake_hands(stream: TcpStream, local: &Endpoint, target: &Target) -> Re
             Box::new(connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map_err(HandshakeError::Tls)?)
         }
     };
-    Ok(handshake::initiate(socket, local, target.channel(), target.node).await?)
+    Ok(handshake::initiate(socket, local, target.channel, target.node).await?)
 }
 
 #[cfg(all(test, target_os = "linux"))]

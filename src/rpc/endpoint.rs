@@ -25,7 +25,7 @@ pub struct Endpoint {
     /// With certificates, connections are encrypted, and both sides prove who they are. Can be combined with a secret.
     pub tls: Option<MutualTls>,
     /// Number of connections that this side closed because the other was silent, stalled or sent invalid frames.
-    pub given_up: Arc<AtomicU64>,
+    pub broken_connections: Arc<AtomicU64>,
     /// When something was last received from each node.
     pub last_contact: LastContact,
     /// Runs every task of a connection, so that stopping can wait for them.
@@ -49,19 +49,13 @@ pub struct Target {
     /// The node that is expected at the address, if known. The handshake fails if another node has taken over the
     /// address.
     pub node: Option<NodeId>,
-    /// The channel (traffic class) to open.
-    pub lane: Channel,
+    pub channel: Channel,
 }
 
 impl Target {
     #[must_use]
     pub fn new(address: String, node: Option<NodeId>, channel: Channel) -> Self {
-        Self { address, node, lane: channel }
-    }
-
-    #[must_use]
-    pub fn channel(&self) -> Channel {
-        self.lane
+        Self { address, node, channel }
     }
 }
 

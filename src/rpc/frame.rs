@@ -51,9 +51,8 @@ pub(super) enum Frame {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The magic byte is wrong.
     #[error("bad magic byte in a frame: expected {MAGIC:#04x}, got {0:#04x}")]
-    Mark(u8),
+    Magic(u8),
     #[error("unknown frame type {0}")]
     Type(u8),
     #[error("a frame announces a payload of {bytes} bytes, the limit is {PAYLOAD_BYTES_MAX}")]
@@ -140,7 +139,7 @@ impl Decoder {
         let mut header = header.as_slice();
         let magic = header.get_u8();
         if magic != MAGIC {
-            return Err(FrameError::Mark(magic));
+            return Err(FrameError::Magic(magic));
         }
 
         let code = header.get_u8();
@@ -303,7 +302,7 @@ mod tests {
     #[test]
     fn invalid_frames_are_refused_with_the_reason() {
         let error = |magic, code, length| decode([header(magic, code, length).as_slice()], false).1;
-        assert_eq!(error(b'G', 1, 0), Some(FrameError::Mark(b'G')));
+        assert_eq!(error(b'G', 1, 0), Some(FrameError::Magic(b'G')));
         assert_eq!(error(MAGIC, 9, 0), Some(FrameError::Type(9)));
         assert_eq!(error(MAGIC, 1, 16 << 20), None);
         assert_eq!(error(MAGIC, 1, (16 << 20) + 1), Some(FrameError::TooLarge { bytes: (16 << 20) + 1 }));

@@ -91,34 +91,14 @@ impl From<io::Error> for HandshakeError {
 /// proven that it knows the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerHello {
-    /// The channel (traffic class) that the caller has opened.
-    pub(crate) lane: Channel,
+    pub(crate) channel: Channel,
     /// The caller's cluster, which is the same as this node's. It can be `None` only on [`Channel::Join`].
     pub(crate) cluster: Option<Uuid>,
     /// The caller's id, if it has one yet.
     pub(crate) from: Option<NodeId>,
-    /// See [`Self::certificate_matches`]. If this is false, the caller may only announce its new address.
-    pub(crate) is_at_home: bool,
-}
-
-impl PeerHello {
-    pub(super) fn new(
-        channel: Channel,
-        cluster: Option<Uuid>,
-        from: Option<NodeId>,
-        certificate_matches: bool,
-    ) -> Self {
-        Self { lane: channel, cluster, from, is_at_home: certificate_matches }
-    }
-
-    pub(crate) fn channel(&self) -> Channel {
-        self.lane
-    }
-
-    /// Whether the caller's certificate, if nodes have them, matches the address of the member that it claims to be.
-    pub(crate) fn certificate_matches(&self) -> bool {
-        self.is_at_home
-    }
+    /// Whether the caller's certificate, if nodes have them, matches the address of the member that it claims to be. If
+    /// not, the caller may only announce its new address.
+    pub(crate) certificate_matches: bool,
 }
 
 /// Which callers the callee responds to.
@@ -267,7 +247,7 @@ async fn accept_without_timeout(
     }
 
     send(&mut socket, &finished.encode()).await?;
-    let caller = PeerHello::new(channel, hello.cluster, hello.from, certificate_matches);
+    let caller = PeerHello { channel, cluster: hello.cluster, from: hello.from, certificate_matches };
     Ok((caller, transcript.into_link(socket, Side::Callee)))
 }
 
@@ -276,7 +256,7 @@ fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
     match (hello.secret, local.secret.is_some()) {
         (false, true) => Err(Refusal::SecretMissing),
         (true, false) => Err(Refusal::SecretUnexpected),
-        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::Lane), // Unknown channel.
+        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::UnknownChannel),
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) struct Hello {
     /// Whether the caller has a cluster secret.
     pub(super) secret: bool,
     pub(super) offers_encryption: bool,
-    /// The raw code of the [`Channel`] (traffic class), since the callee may know fewer channels.
+    /// The raw code of the [`Channel`], since the callee may know fewer channels.
     pub(super) channel: u8,
     pub(super) cluster: Option<Uuid>,
     pub(super) from: Option<NodeId>,

@@ -12,9 +12,8 @@ use crate::domain::NodeId;
 pub enum Refusal {
     #[error("the called node speaks version {called} of the peer protocol, the caller another: upgrade the older one")]
     Version { called: u8 },
-    /// The called node doesn't know the channel (traffic class).
     #[error("the called node does not support the requested channel: upgrade it")]
-    Lane,
+    UnknownChannel,
     #[error("the called node has a cluster secret, the caller has none: give every node the same secret file")]
     SecretMissing,
     #[error("the caller has a cluster secret, the called node has none: give every node the same secret file")]
@@ -43,7 +42,7 @@ impl Refusal {
         let none = [0; 16];
         match self {
             Self::Version { called } => (1, u128::from(called).to_be_bytes()),
-            Self::Lane => (2, none),
+            Self::UnknownChannel => (2, none),
             Self::SecretMissing => (3, none),
             Self::SecretUnexpected => (4, none),
             Self::SecretMismatch => (5, none),
@@ -59,7 +58,7 @@ impl Refusal {
         let number = u128::from_be_bytes(detail);
         Some(match code {
             1 => Self::Version { called: u8::try_from(number).ok()? },
-            2 => Self::Lane,
+            2 => Self::UnknownChannel,
             3 => Self::SecretMissing,
             4 => Self::SecretUnexpected,
             5 => Self::SecretMismatch,
@@ -91,7 +90,7 @@ mod tests {
     fn refusals_round_trip() {
         for refusal in [
             Refusal::Version { called: 9 },
-            Refusal::Lane,
+            Refusal::UnknownChannel,
             Refusal::SecretMissing,
             Refusal::SecretUnexpected,
             Refusal::SecretMismatch,

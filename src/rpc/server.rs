@@ -97,13 +97,13 @@ impl Connection {
         let (sender, requests) = mpsc::unbounded_channel();
         let Caller { hello, address, .. } = caller;
         let stop = local.stop.clone();
-        let broken_connections = Arc::clone(&local.given_up);
-        let verified_node = if hello.certificate_matches() { hello.from } else { None };
+        let broken_connections = Arc::clone(&local.broken_connections);
+        let verified_node = if hello.certificate_matches { hello.from } else { None };
         let last_contact = local.last_contact.recorder(verified_node);
 
         local.tasks.spawn(async move {
             let ended = stop.run_until_cancelled(exchange(link, last_contact, sender)).await;
-            let channel = hello.channel();
+            let channel = hello.channel;
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
                     debug!(peer = %address, ?channel, ?ended, "connection closed");

@@ -46,7 +46,7 @@ impl Collector for NodeCollector {
         let help = "Joins and leaves not recorded because the presenceLog topic was missing or had ended";
         out.counter("presence_log_lost", help, None, lost)?;
 
-        let dropped = node.endpoint().given_up.load(Ordering::Relaxed);
+        let dropped = node.endpoint().broken_connections.load(Ordering::Relaxed);
         let help =
             "Connections from other nodes closed because the other node was silent, stalled or sent invalid data";
         out.counter("peer_connections_given_up", help, None, dropped)

@@ -403,6 +403,6 @@ mod tests {
         let (stream, _) = listener.accept().await.expect("a caller");
         let mut accepted = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
         assert_eq!(accepted.next_request().await.map(|request| request.kind), Some(RequestVote::KIND));
-        assert_eq!(accepted.hello().channel(), Channel::Control);
+        assert_eq!(accepted.hello().channel, Channel::Control);
     }
 }

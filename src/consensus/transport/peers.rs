@@ -1,4 +1,4 @@
-//! The connections to the other nodes: one for each node and channel (traffic class), shared by all callers.
+//! The connections to the other nodes: one for each node and channel, shared by all callers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Peers {
         let peer = Peer::new(self.local.clone(), target);
         match peer.ask(&Identify, timeout).await {
             // A node that declines the call has still received it, which proves that the connection works.
-            Ok(_) | Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => Ok(()),
+            Ok(_) | Err(AskError::Call(CallError::Unanswered(Unanswered::Dropped))) => Ok(()),
             Err(error) => Err(error),
         }
     }

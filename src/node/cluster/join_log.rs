@@ -103,7 +103,7 @@ pub(super) fn explain_call_error(error: &AskError, origin: AddressSource) -> Joi
         ) => Misconfiguration(format!("wrong secret: check --cluster-secret-file ({refusal})")),
         CallError::Refused(refusal @ Refusal::ForeignCluster { actual: None }) => Transient(refusal.to_string()),
         CallError::Refused(refusal) => Misconfiguration(refusal.to_string()),
-        CallError::Unanswered(Unanswered::GivenUp) => Transient(
+        CallError::Unanswered(Unanswered::Dropped) => Transient(
             "that node ignores the request: check that all new nodes have --bootstrap-expect, and see its log"
                 .to_owned(),
         ),

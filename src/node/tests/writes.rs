@@ -71,7 +71,7 @@ impl Link {
     }
 
     async fn deliver_calls(self: Arc<Self>, mut connection: Connection, node: Node) {
-        let channel = connection.hello().channel();
+        let channel = connection.hello().channel;
         self.has_forwarding_connection.fetch_or(channel == Channel::Forward, Ordering::Relaxed);
 
         let mut appends = node.consensus().new_append_pipeline();

@@ -126,9 +126,8 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     let sent = peer.send(0, payload("small"), TEST_TIMEOUT).await.expect("queued");
     let request = with_timeout(connection.next_request()).await.expect("a request");
     assert_eq!(request.replier.respond(larger.clone()), Err(ResponseTooLarge { bytes: larger.len() }));
-    // `GivenUp`: the callee dropped the request.
     let response = with_timeout(sent.response()).await;
-    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
+    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::Dropped))), "{response:?}");
 }
 
 #[tokio::test]
@@ -195,7 +194,7 @@ async fn calls_whose_caller_has_given_up_are_not_sent() {
     let request = request(&mut connection).await;
     assert_eq!(request.payload, payload("wanted"));
     drop(request);
-    assert!(matches!(with_timeout(wanted.response()).await, Err(CallError::Unanswered(Unanswered::GivenUp))));
+    assert!(matches!(with_timeout(wanted.response()).await, Err(CallError::Unanswered(Unanswered::Dropped))));
 }
 
 #[tokio::test]
@@ -253,7 +252,7 @@ async fn a_request_that_is_dropped_unanswered_fails_its_call_at_once() {
     let sent = peer.send(0, payload("x"), Duration::from_secs(3600)).await.expect("queued");
     drop(request(&mut accepted(&mut connections).await).await);
     let response = with_timeout(sent.response()).await;
-    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
+    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::Dropped))), "{response:?}");
 }
 
 #[tokio::test]

@@ -40,7 +40,8 @@ async fn a_caller_is_accepted_if_both_sides_have_the_same_secret_or_none() {
             let to = Some(NodeId::new(2));
             let (caller_result, callee_result) = run_handshake(&node(1, secret), &node(2, secret), channel, to).await;
             caller_result.expect("admitted");
-            let expected = PeerHello::new(channel, Some(CLUSTER), Some(NodeId::new(1)), true);
+            let expected =
+                PeerHello { channel, cluster: Some(CLUSTER), from: Some(NodeId::new(1)), certificate_matches: true };
             assert_eq!(callee_result.expect("admitted"), expected);
         }
     }
@@ -81,7 +82,10 @@ async fn a_caller_without_a_cluster_id_may_only_use_the_join_channel() {
         let fresh = Endpoint { cluster: None, node: None, ..node(1, secret) };
         let (caller_result, callee_result) = run_handshake(&fresh, &node(2, secret), Channel::Join, None).await;
         caller_result.expect("admitted");
-        assert_eq!(callee_result.expect("admitted"), PeerHello::new(Channel::Join, None, None, true));
+        assert_eq!(
+            callee_result.expect("admitted"),
+            PeerHello { channel: Channel::Join, cluster: None, from: None, certificate_matches: true }
+        );
         for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status] {
             check_refused(&fresh, &node(2, secret), channel, None, Refusal::NotMember).await;
         }
@@ -118,10 +122,10 @@ async fn a_call_that_reaches_the_wrong_node_is_refused_with_the_actual_node_id()
 
 #[tokio::test]
 async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
-    // `Lane` refuses an unknown channel (traffic class).
-    for (at, value, expected) in
-        [(PREFIX_BYTES + 1, 99, Refusal::Lane), (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION })]
-    {
+    for (at, value, expected) in [
+        (PREFIX_BYTES + 1, 99, Refusal::UnknownChannel),
+        (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION }),
+    ] {
         let (mut client, server) = duplex(1024);
         let mut hello = Hello::new(&node(1, None), Channel::Append, None).encode();
         hello[at] = value;

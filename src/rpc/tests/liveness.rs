@@ -12,7 +12,12 @@ use super::*;
 
 /// Opens the callee's side of a connection over an in-memory pipe, without a handshake.
 fn open(server: DuplexStream) -> Connection {
-    let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
+    let hello = PeerHello {
+        channel: Channel::Append,
+        cluster: Some(CLUSTER),
+        from: Some(NodeId::new(1)),
+        certificate_matches: true,
+    };
     Connection::open(&node(2, None), Caller::of(hello), Link::over(server))
 }
 

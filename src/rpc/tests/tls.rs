@@ -62,7 +62,7 @@ async fn nodes_with_certificates_of_one_authority_need_no_secret_and_may_have_on
         let [caller, callee] =
             [1, 2].map(|number| Endpoint { secret: node(1, secret).secret, ..cluster.node(number, "127.0.0.1") });
         let hello = call(caller, callee, Channel::Append).await.expect("admitted");
-        assert_eq!((hello.from, hello.certificate_matches()), (Some(NodeId::new(1)), true));
+        assert_eq!((hello.from, hello.certificate_matches), (Some(NodeId::new(1)), true));
     }
 }
 
@@ -149,7 +149,7 @@ async fn a_member_must_have_a_certificate_for_its_address() {
 
     // The status channel admits the caller, so that it can announce its new address.
     let hello = call(cluster.node(1, "127.0.0.2"), callee(), Channel::Status).await.expect("admitted");
-    assert!(!hello.certificate_matches());
+    assert!(!hello.certificate_matches);
     let hello = call(cluster.node(3, "127.0.0.2"), callee(), Channel::Append).await.expect("a new node");
-    assert!(hello.certificate_matches());
+    assert!(hello.certificate_matches);
 }
