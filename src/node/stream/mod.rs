@@ -16,7 +16,7 @@
 //!   of an event by then, it aborts the connection.
 //! - A `recheck` never closes a stream whose client can't reconnect.
 //! - A long member list is encoded once for each of its versions (`shared_list`). A client that already has an earlier
-//!   version gets only the changes (`watch`).
+//!   version gets only the changes (`presence_watch`).
 //! - A stream that gets an early `heartbeat` after its last event joins no write group.
 
 mod auth;
@@ -26,12 +26,13 @@ mod control;
 mod ending;
 mod heartbeat;
 mod hub;
-mod join;
 mod latest;
 mod listing;
 mod poll;
+mod presence_watch;
 mod queue;
 mod raw;
+mod reassembly;
 mod recheck;
 mod records;
 mod registry;
@@ -39,7 +40,6 @@ mod request;
 mod shared_list;
 mod sink;
 mod topic_search;
-mod watch;
 mod window;
 
 use std::pin::Pin;
@@ -63,6 +63,8 @@ use self::latest::{Latest, Round};
 pub(crate) use self::listing::{ListStreams, StreamSummary};
 use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
+pub(crate) use self::presence_watch::KnownVersions;
+use self::presence_watch::PresenceWatch;
 use self::queue::Queue;
 use self::raw::RawStreamState;
 pub(crate) use self::recheck::DeferredSessionCheck;
@@ -74,8 +76,6 @@ pub(crate) use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::topic_search::UnreadTopicSearch;
-pub(crate) use self::watch::KnownVersions;
-use self::watch::PresenceWatch;
 pub(super) use self::window::ReplayMemoryBudget;
 use super::history::ReadError;
 use super::migration::MigrationListener;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::join::Reassembly;
+use super::reassembly::Reassembly;
 use super::{Kind, Phase, Stream};
 use crate::broker::frame::{self, Control};
 use crate::broker::{Chunk, Cut};
