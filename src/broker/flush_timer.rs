@@ -1,5 +1,5 @@
 //! The broker's background task. A *flush* releases the pending events of a topic's in-memory buffer (its *log*) to
-//! subscribers. A *round* is the time from one flush to the next.
+//! subscribers. A flush *cycle* is the time from one flush to the next.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,11 +20,11 @@ use super::{BrokerShared, wake_all};
 pub(super) enum FlushTimerJob {
     Wake(Vec<Waker>),
     /// Flushes the pending events of `log` to its subscribers after `delay`, unless the log's flush counter has moved
-    /// past `flush_round` by then. The delay counts from when the task receives the job, because if this task runs
+    /// past `flush_cycle` by then. The delay counts from when the task receives the job, because if this task runs
     /// late, so do the subscribers' tasks.
     FlushAfter {
         log: Arc<TopicLog>,
-        flush_round: u64,
+        flush_cycle: u64,
         delay: Duration,
     },
     /// Drops buffered events, because the broker has exceeded its memory budget.
@@ -37,7 +37,7 @@ pub(crate) struct FlushTimer {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     jobs: mpsc::UnboundedReceiver<FlushTimerJob>,
-    /// The scheduled flushes, each with its topic log and the number of the round (the interval between two flushes)
+    /// The scheduled flushes, each with its topic log and the number of the cycle (the interval between two flushes)
     /// that it ends. The key is the due time, with a timer id to break ties.
     timers: BTreeMap<(Instant, u64), (Arc<TopicLog>, u64)>,
     last_timer_id: u64,
@@ -77,10 +77,10 @@ impl FlushTimer {
     fn handle(&mut self, job: FlushTimerJob) {
         match job {
             FlushTimerJob::Wake(wakers) => wake_all(wakers),
-            FlushTimerJob::FlushAfter { log, flush_round, delay } => {
+            FlushTimerJob::FlushAfter { log, flush_cycle, delay } => {
                 let due = Instant::now() + delay;
                 self.last_timer_id += 1;
-                self.timers.insert((due, self.last_timer_id), (log, flush_round));
+                self.timers.insert((due, self.last_timer_id), (log, flush_cycle));
             }
             FlushTimerJob::TrimToBudget => self.trim_to_budget(),
         }
@@ -92,8 +92,8 @@ impl FlushTimer {
         while let Some(timer) = self.timers.first_entry()
             && timer.key().0 <= now
         {
-            let (log, flush_round) = timer.remove();
-            log.force_flush(flush_round, &mut wakers);
+            let (log, flush_cycle) = timer.remove();
+            log.force_flush(flush_cycle, &mut wakers);
         }
         wake_all(wakers);
 

@@ -11,7 +11,7 @@
 //! log per stream filter (topic selectors plus read permissions).
 //!
 //! Subscribers set the pace: a log flushes when all subscribers that took the last batch are ready for more. The time
-//! from one flush to the next is a *round*.
+//! from one flush to the next is a flush *cycle*.
 //!
 //! | file | content |
 //! |---|---|
@@ -23,7 +23,7 @@
 //! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
 //! | `write_group` | writes for the subscribers of a popular topic that have caught up, without waking their tasks |
 //! | `chunk` | frames in the form in which connections write them |
-//! | `flush_timer` | a background task: ends rounds that time out, keeps memory within its budget |
+//! | `flush_timer` | a background task: ends cycles that time out, keeps memory within its budget |
 //!
 //! The broker does *not* store history. It keeps only what a subscriber may be about to take; one that falls behind is
 //! notified, reads from the store, and subscribes again. It has no queue for each subscriber either: nothing that

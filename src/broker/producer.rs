@@ -86,11 +86,11 @@ impl Producer {
         for PendingAppend { log, .. } in appends {
             // Flush the new events to the subscribers. A topic log occurs once per event in this loop, but flushing
             // it again is harmless.
-            if let Some(flush_round) = log.flush(&mut wakers) {
+            if let Some(flush_cycle) = log.flush(&mut wakers) {
                 // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
                 // long.
                 let flush_timeout = self.inner.shared.options.flush_timeout;
-                self.send(FlushTimerJob::FlushAfter { log, flush_round, delay: flush_timeout });
+                self.send(FlushTimerJob::FlushAfter { log, flush_cycle, delay: flush_timeout });
             }
         }
 

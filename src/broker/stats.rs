@@ -21,7 +21,7 @@ pub(crate) struct BrokerStats {
     /// format, however many subscriptions read it.
     pub(crate) frames: u64,
     /// Flushes forced by a timeout or the size limit while some subscribers were still writing.
-    pub(crate) rounds_cut: u64,
+    pub(crate) forced_flushes: u64,
     pub(crate) delivered_frames: u64,
     pub(crate) delivered_bytes: u64,
     /// How often a subscription fell behind the buffered batches.
@@ -106,7 +106,7 @@ impl Counters {
             kept_bytes: self.buffered_bytes() as u64,
             batches: read(&self.batches),
             frames: read(&self.frames),
-            rounds_cut: read(&self.forced_flushes),
+            forced_flushes: read(&self.forced_flushes),
             delivered_frames: read(&self.delivered_frames),
             delivered_bytes: read(&self.delivered_bytes),
             behind: read(&self.times_fallen_behind),

@@ -53,17 +53,17 @@ impl LogSelector {
 
 /// The frames of a [`LogSelector`], and the subscriptions that read them.
 ///
-/// A *round* begins when a flush turns the pending frames into immutable batches and wakes all waiting subscribers. It
+/// A *cycle* begins when a flush turns the pending frames into immutable batches and wakes all waiting subscribers. It
 /// ends when they are all ready for more, which means that they have written what they got. Frames that arrive in the
 /// meantime stay pending. So batches grow with the load, and need no configured size. If no subscriber is writing, a
 /// frame is flushed at once.
 ///
-/// When rounds run back to back, writes are most of the work, and a batch is no larger than what is published in one
-/// round. So a round in which much was published is followed by a coalescing delay, unless it took so long that
+/// When cycles run back to back, writes are most of the work, and a batch is no larger than what is published in one
+/// cycle. So a cycle in which much was published is followed by a coalescing delay, unless it took so long that
 /// batches are large anyway.
 ///
 /// Two things that look harmless would undo this. If a subscriber could flush the pending frames while others are
-/// writing, it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would
+/// writing, it would get a batch of one, and so would the next (a convoy). And if a cycle had no bound, everyone would
 /// wait for one stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
 ///
 /// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
@@ -84,9 +84,9 @@ struct State {
     /// sets one bit, chosen by its hash.
     topic_hash_bitmap: u64,
     subscribers: SubscriberSet,
-    /// The number of the current round (the interval between two flushes). Timers carry it, so that a stale timer can
+    /// The number of the current cycle (the interval between two flushes). Timers carry it, so that a stale timer can
     /// be ignored.
-    flush_round: u64,
+    flush_cycle: u64,
     /// Whether a timer is scheduled that flushes the pending events if the subscribers take too long.
     has_flush_timer: bool,
     last_flush_at: Option<Instant>,
@@ -154,7 +154,7 @@ impl TopicLog {
     }
 
     /// Flushes the pending events to the subscribers, or defers that until they are ready for more. The first deferral
-    /// since the last flush returns the current round's number. The caller must then schedule [`Self::force_flush`]
+    /// since the last flush returns the current cycle's number. The caller must then schedule [`Self::force_flush`]
     /// with it after [`BrokerOptions::flush_timeout`].
     pub(super) fn flush(self: &Arc<Self>, wakers: &mut Vec<Waker>) -> Option<u64> {
         self.update_state(|state, shared| {
@@ -176,15 +176,15 @@ impl TopicLog {
                 return None;
             }
             state.has_flush_timer = true;
-            Some(state.flush_round)
+            Some(state.flush_cycle)
         })
     }
 
-    /// Flushes the pending events without waiting for slow subscribers. It does nothing if `flush_round` is stale,
+    /// Flushes the pending events without waiting for slow subscribers. It does nothing if `flush_cycle` is stale,
     /// which means that the log was flushed or reset after the timer was set.
-    pub(super) fn force_flush(self: &Arc<Self>, flush_round: u64, wakers: &mut Vec<Waker>) {
+    pub(super) fn force_flush(self: &Arc<Self>, flush_cycle: u64, wakers: &mut Vec<Waker>) {
         self.update_state(|state, shared| {
-            if state.flush_round == flush_round && state.ring.has_pending() {
+            if state.flush_cycle == flush_cycle && state.ring.has_pending() {
                 state.force_flush(shared, wakers);
             }
         });
@@ -335,7 +335,7 @@ impl TopicLog {
     pub(super) fn reset(self: &Arc<Self>, last_evicted_serial: Serial, wakers: &mut Vec<Waker>) {
         self.update_state(|state, _| {
             state.ring.reset(last_evicted_serial);
-            state.flush_round += 1;
+            state.flush_cycle += 1;
             state.has_flush_timer = false;
             state.coalescing_delay = None;
 
@@ -370,7 +370,7 @@ impl TopicLog {
         {
             // Sending fails only if the `FlushTimer` was dropped.
             let _ =
-                jobs.send(FlushTimerJob::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, delay });
+                jobs.send(FlushTimerJob::FlushAfter { log: Arc::clone(self), flush_cycle: state.flush_cycle, delay });
         }
         result
     }
@@ -426,7 +426,7 @@ impl State {
         let flushed = self.ring.flush(self.retained_bytes_max(shared));
         shared.counters.count_flush(flushed.batches, flushed.frames);
 
-        self.flush_round += 1;
+        self.flush_cycle += 1;
         self.has_flush_timer = false;
         self.last_flush_at = Some(Instant::now());
         self.coalescing_delay = None;

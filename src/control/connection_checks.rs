@@ -34,7 +34,7 @@ pub(crate) struct ConnectionChecks {
 }
 
 impl ConnectionChecks {
-    /// Takes the failures of one round of checks, and returns those that have lasted long enough to be reported.
+    /// Takes the failures of one check of all voters, and returns those that have lasted long enough to be reported.
     pub(crate) fn step(&mut self, mut failures: ConnectionFailures) -> ConnectionFailures {
         let previous = mem::take(&mut self.consecutive_failures);
         for node in failures.keys() {

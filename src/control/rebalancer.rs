@@ -3,8 +3,8 @@
 //! A node's fair share of the streams is proportional to its cores. Connections don't count, since a proxy may carry
 //! thousands of streams over one. Nodes learn of each other's load only once a second, so small differences are ignored.
 //!
-//! A new ephemeral node gets its share automatically, in rounds of one drain window each. Only the streams that were
-//! open at the first round are asked to move. A stream that a load balancer sends back therefore stays, and the rounds
+//! A new ephemeral node gets its share automatically, in waves of one drain window each. Only the streams that were
+//! open at the first wave are asked to move. A stream that a load balancer sends back therefore stays, and the waves
 //! end even if no stream reaches the new node. Other new nodes get no streams automatically: they may be far away, or
 //! not meant for clients.
 
@@ -19,8 +19,8 @@ use crate::domain::NodeId;
 const TOLERANCE_DIVISOR: u64 = 10;
 const TOLERANCE_STREAMS: u64 = 8;
 
-/// Each round moves at most a tenth of the streams that the node had when rebalancing began.
-const ROUND_DIVISOR: u64 = 10;
+/// Each wave moves at most a tenth of the streams that the node had when rebalancing began.
+const WAVE_DIVISOR: u64 = 10;
 
 /// Asks some of this node's streams to move.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,10 +32,10 @@ pub(crate) struct Transfer {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Begin rebalancing. The following rounds may only move the streams that are open now.
+    /// Begin rebalancing. The following waves may only move the streams that are open now.
     Begin,
     /// Ask streams to move, and give them time to do so before the next step.
-    Round(Transfer),
+    Wave(Transfer),
 }
 
 /// Sends streams to each ephemeral node that becomes ready.
@@ -43,8 +43,8 @@ pub(crate) enum Action {
 pub(crate) struct Rebalancer {
     /// The ephemeral nodes that have been seen ready before, so that each starts a rebalancing only once.
     seen_ready: BTreeSet<NodeId>,
-    /// The maximum number of streams to move per round. `None` while no new node needs streams.
-    round_max: Option<u64>,
+    /// The maximum number of streams to move per wave. `None` while no new node needs streams.
+    wave_max: Option<u64>,
 }
 
 impl Rebalancer {
@@ -60,30 +60,30 @@ impl Rebalancer {
         self.seen_ready.retain(|id| cluster.member(*id).is_some());
         if !ready.is_subset(&self.seen_ready) {
             self.seen_ready.extend(ready);
-            self.round_max = if own.streams > 0 { Some(own.streams.div_ceil(ROUND_DIVISOR)) } else { None };
+            self.wave_max = if own.streams > 0 { Some(own.streams.div_ceil(WAVE_DIVISOR)) } else { None };
             return Some(Action::Begin);
         }
 
-        let round_max = self.round_max?;
+        let wave_max = self.wave_max?;
         let shares = Shares::among(cluster.others().filter(|node| node.kind != NodeKind::Learner).chain([own]));
         if !shares.is_uneven(own, is_ready) {
             // End the rebalancing only if all known ephemeral nodes are ready. One that is merely late to respond may
             // still need streams.
             if ready == self.seen_ready {
-                self.round_max = None;
+                self.wave_max = None;
             }
             return None;
         }
 
         let transfer = shares.transfer(own, is_ready)?;
-        Some(Action::Round(Transfer { streams: transfer.streams.min(round_max), ..transfer }))
+        Some(Action::Wave(Transfer { streams: transfer.streams.min(wave_max), ..transfer }))
     }
 
-    /// Records how many streams a round has asked to move. Rebalancing ends if the node was able to move streams but
+    /// Records how many streams a wave has asked to move. Rebalancing ends if the node was able to move streams but
     /// found none.
-    pub(crate) fn finish_round(&mut self, cluster: &ClusterState, asked: u64) {
+    pub(crate) fn finish_wave(&mut self, cluster: &ClusterState, asked: u64) {
         if asked == 0 && may_move_streams(cluster) {
-            self.round_max = None;
+            self.wave_max = None;
         }
     }
 }
@@ -239,8 +239,8 @@ mod tests {
         assert_eq!(rebalancer.step(&cluster), Some(Action::Begin));
         for (after, asked) in [(&cluster, 100), (&overloaded, 0), (&cluster, 0)] {
             assert_eq!(rebalancer.step(&overloaded), None);
-            assert_eq!(rebalancer.step(&cluster), Some(Action::Round(transfer(100, "2"))));
-            rebalancer.finish_round(after, asked);
+            assert_eq!(rebalancer.step(&cluster), Some(Action::Wave(transfer(100, "2"))));
+            rebalancer.finish_wave(after, asked);
         }
         assert_eq!(rebalancer.step(&cluster), None);
     }
@@ -259,7 +259,7 @@ mod tests {
                 let mut seen = cluster.clone();
                 for (index, rebalancer) in rebalancers.iter_mut().enumerate() {
                     seen.node = seen.members[index].id;
-                    if let Some(Action::Round(transfer)) = rebalancer.step(&seen) {
+                    if let Some(Action::Wave(transfer)) = rebalancer.step(&seen) {
                         cluster.members[index].streams -= transfer.streams;
                         cluster.members[new].streams += transfer.streams;
                     }

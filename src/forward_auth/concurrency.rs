@@ -20,7 +20,7 @@ pub(super) const CALLS_MAX: usize = 64;
 /// A call that takes this much longer than the fastest recent call is a sign that the application is congested.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
-/// Below this queueing delay, the limit doubles with each round of calls, as in the slow start of TCP.
+/// Below this queueing delay, the limit doubles with each round trip, as in the slow start of TCP.
 const DELAY_NEGLIGIBLE: Duration = Duration::from_millis(100);
 
 /// The limit is halved after this many consecutive signs of congestion. One is not enough: it may come from a single

@@ -235,7 +235,7 @@ fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let help = "Events prepared for delivery; an event shared by many subscribers counts once";
     out.counter("fanout_frames", help, None, broker.frames)?;
     let help = "Event batches flushed by a timeout or size limit while the previous batch was still being sent";
-    out.counter("fanout_rounds_cut", help, None, broker.rounds_cut)?;
+    out.counter("fanout_rounds_cut", help, None, broker.forced_flushes)?;
 
     out.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
     out.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;

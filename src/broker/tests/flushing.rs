@@ -1,4 +1,4 @@
-//! When topic logs are flushed. A *round* is one flush cycle: it lasts until all subscribers have written the batch.
+//! When topic logs are flushed. A flush *cycle* lasts until all subscribers have written the batch.
 //! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
 
 use super::*;
@@ -85,7 +85,7 @@ async fn a_stalled_subscriber_delays_only_one_flush_by_at_most_the_flush_timeout
 
         assert_eq!(drain(&mut other), Vec::<String>::new());
         fixture.publish(&["a"]);
-        assert_eq!(drain(&mut other), ["3"], "no round waits for the stalled one");
+        assert_eq!(drain(&mut other), ["3"], "no cycle waits for the stalled one");
         assert_eq!(drain(&mut stalled), ["1", "2", "3"]);
     }
 }
@@ -102,8 +102,8 @@ async fn messages_published_while_all_subscribers_write_are_flushed_within_the_t
     assert_eq!(event_ids(&subscription.next().await), ["1", "2"]);
 }
 
-/// A topic in the middle of a round: one subscriber has taken the first message; the slow one has not.
-fn in_a_round(options: BrokerOptions, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
+/// A topic in the middle of a cycle: one subscriber has taken the first message; the slow one has not.
+fn in_a_cycle(options: BrokerOptions, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
     let mut fixture = Fixture::with(options);
     fixture.run_timer();
     let (mut quick, mut slow) = (fixture.subscribe("a"), fixture.subscribe(slow_topics));
@@ -113,10 +113,10 @@ fn in_a_round(options: BrokerOptions, slow_topics: &str) -> (Fixture, Subscripti
     (fixture, quick, slow)
 }
 
-/// The same at the end of a round of 2 ms: `count` more messages were published, and the second subscriber took the
+/// The same at the end of a cycle of 2 ms: `count` more messages were published, and the second subscriber took the
 /// first.
-async fn after_a_round_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
-    let (mut fixture, quick, mut slow) = in_a_round(with_coalescing_delay(2), slow_topics);
+async fn after_a_cycle_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
+    let (mut fixture, quick, mut slow) = in_a_cycle(with_coalescing_delay(2), slow_topics);
     tokio::time::advance(Duration::from_millis(2)).await;
     fixture.publish(&vec!["a"; count]);
     assert_eq!(drain(&mut slow)[0], "1");
@@ -126,7 +126,7 @@ async fn after_a_round_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Sub
 #[tokio::test(start_paused = true)]
 async fn a_flush_cycle_with_many_messages_is_followed_by_a_coalescing_delay() {
     for slow_topics in ["a", "a b"] {
-        let (mut fixture, mut quick, mut slow) = after_a_round_of_2_ms(8, slow_topics).await;
+        let (mut fixture, mut quick, mut slow) = after_a_cycle_of_2_ms(8, slow_topics).await;
         let begun = tokio::time::Instant::now();
         assert_eq!((drain(&mut quick), drain(&mut slow)), (Vec::new(), Vec::new()));
         fixture.publish(&["a"]);
@@ -134,7 +134,7 @@ async fn a_flush_cycle_with_many_messages_is_followed_by_a_coalescing_delay() {
         assert!((4..=5).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         assert_eq!(drain(&mut slow).len(), 9);
         assert_eq!((fixture.broker.stats().batches, fixture.forced_flushes()), (2, 0));
-        // The next round is instantaneous, so no delay follows it.
+        // The next cycle is instantaneous, so no delay follows it.
         assert_eq!(drain(&mut quick), Vec::<String>::new());
         fixture.publish(&["a"; 8]);
         assert_eq!((drain(&mut quick).len(), drain(&mut slow).len()), (8, 8));
@@ -144,7 +144,7 @@ async fn a_flush_cycle_with_many_messages_is_followed_by_a_coalescing_delay() {
 #[tokio::test(start_paused = true)]
 async fn a_flush_cycle_with_few_messages_skips_the_coalescing_delay() {
     for slow_topics in ["a", "a b"] {
-        let (_fixture, mut quick, mut slow) = after_a_round_of_2_ms(7, slow_topics).await;
+        let (_fixture, mut quick, mut slow) = after_a_cycle_of_2_ms(7, slow_topics).await;
         assert_eq!(drain(&mut quick).len(), 7);
         assert_eq!(drain(&mut slow), Vec::<String>::new());
     }
@@ -152,7 +152,7 @@ async fn a_flush_cycle_with_few_messages_skips_the_coalescing_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_flush_cycle_skips_the_coalescing_delay() {
-    let (mut fixture, _quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
+    let (mut fixture, _quick, mut slow) = in_a_cycle(BrokerOptions::default(), "a");
     tokio::time::advance(flush_timeout() / 2).await;
     fixture.publish(&["a"; 8]);
     assert_eq!(drain(&mut slow).len(), 9);
@@ -160,7 +160,7 @@ async fn a_long_flush_cycle_skips_the_coalescing_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn the_coalescing_delay_ends_at_the_flush_timeout() {
-    let (mut fixture, mut quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
+    let (mut fixture, mut quick, mut slow) = in_a_cycle(BrokerOptions::default(), "a");
     let begun = tokio::time::Instant::now();
     fixture.publish(&["a"; 8]);
     tokio::time::sleep(Duration::from_millis(2)).await;

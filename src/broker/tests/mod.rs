@@ -76,7 +76,7 @@ impl Fixture {
     }
 
     fn forced_flushes(&self) -> u64 {
-        self.broker.stats().rounds_cut
+        self.broker.stats().forced_flushes
     }
 
     /// Delivers one message for each topic, as one group.

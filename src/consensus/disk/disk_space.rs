@@ -104,7 +104,7 @@ impl Consensus {
     pub(crate) fn set_free_space(&self, free_space: FreeSpace) {
         self.inner.replica.disk_space().free_space.send_replace(free_space);
 
-        // The maintenance loop sets and clears urgency between its rounds, but it may be waiting for paced work now.
+        // The maintenance loop sets and clears urgency between its ticks, but it may be waiting for paced work now.
         if free_space.headroom != Headroom::Plenty {
             self.inner.replica.store().pacer().set_urgent(true);
         }

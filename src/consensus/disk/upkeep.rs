@@ -1,4 +1,4 @@
-//! The storage maintenance loop, which frees disk space and erases deleted data. In each round it takes measurements,
+//! The storage maintenance loop, which frees disk space and erases deleted data. In each tick it takes measurements,
 //! computes a [plan](super::plan), and executes the plan.
 
 use openraft::async_runtime::WatchReceiver;
@@ -55,7 +55,7 @@ const SWEEP_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 /// free space.
 const LOG_ROTATION_FREE_BYTES_MIN: u64 = 1024 * 1024;
 
-/// The maintenance loop, and the state that it keeps between rounds.
+/// The maintenance loop, and the state that it keeps between ticks.
 pub(in crate::consensus) struct MaintenanceLoop {
     consensus: Consensus,
     limits: CheckpointOptions,
@@ -92,10 +92,10 @@ impl MaintenanceLoop {
     /// Runs maintenance until `stop` is cancelled. It then takes a final checkpoint, so that the next start is fast.
     pub(in crate::consensus) async fn run(mut self, stop: CancellationToken) -> Result<(), CompactionError> {
         let replica = &self.consensus.replica().clone();
-        let mut rounds = interval(MAINTENANCE_INTERVAL.min(self.erase_within / 32));
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(MAINTENANCE_INTERVAL.min(self.erase_within / 32));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-        while stop.run_until_cancelled(rounds.tick()).await.is_some() {
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let disk = self.storage_usage();
             let started = Instant::now();
             if disk.free_space.headroom != Headroom::None {
@@ -171,7 +171,7 @@ impl MaintenanceLoop {
     }
 
     /// Executes one step. A step that rewrites segments may run for `time_slice`, which grows with the time that the
-    /// round's earlier steps took, so that slow checkpoints don't starve it.
+    /// tick's earlier steps took, so that slow checkpoints don't starve it.
     async fn run_step(&mut self, step: MaintenanceStep, time_slice: Duration) -> Result<(), CompactionError> {
         let Inner { log, replica, exports, snapshot_install_lock, .. } = &*self.consensus.inner;
         match step {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_purge_that_is_planned_in_several_rounds_is_logged_once() {
+    async fn a_purge_that_is_planned_in_several_ticks_is_logged_once() {
         let logged = LoggedLines::record();
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;

@@ -45,15 +45,15 @@ impl Balancer {
             match rebalancer.step(&*self.observer.next_state().await) {
                 None => {}
                 Some(Action::Begin) => max_generation = Some(self.migrations.generation()),
-                Some(Action::Round(Transfer { streams: count, nodes })) => {
-                    let round = self.migrations.begin(nodes, MigrationScope::Surplus { count, max_generation }, window);
+                Some(Action::Wave(Transfer { streams: count, nodes })) => {
+                    let wave = self.migrations.begin(nodes, MigrationScope::Surplus { count, max_generation }, window);
                     self.migrations.wait_for_last_move_deadline(window).await;
                     self.yield_to_stream_tasks().await;
 
-                    // Wait until the other nodes have reported their new stream counts, on which the next round of
+                    // Wait until the other nodes have reported their new stream counts, on which the next wave of
                     // rebalancing is based.
                     sleep(POLL_INTERVAL).await;
-                    rebalancer.finish_round(&self.observer.state(), round.streams_told_to_move());
+                    rebalancer.finish_wave(&self.observer.state(), wave.streams_told_to_move());
                 }
             }
         }

@@ -27,8 +27,8 @@ pub(in crate::node) async fn check_connections(peers: Peers, observer: Arc<Obser
         let cluster = observer.next_state().await;
         health.set_unresolved_names(check_names(&cluster));
 
-        let round: Vec<_> = check_targets(&cluster).map(|voter| probe_new_connection(&peers, voter)).collect();
-        let failures = join_all(round).await.into_iter().flatten().collect();
+        let probes: Vec<_> = check_targets(&cluster).map(|voter| probe_new_connection(&peers, voter)).collect();
+        let failures = join_all(probes).await.into_iter().flatten().collect();
         health.set_connection_failures(checks.step(failures));
     }
 }

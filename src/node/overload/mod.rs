@@ -2,15 +2,15 @@
 //!
 //! A new client has two expensive [stages](AdmissionStage). Both run on the stream threads, in the same run queue as
 //! the deliveries to connected users. If any number of them could join that queue, deliveries would wait behind them
-//! all, and clients would time out just before their turn. Each stage therefore has an [`AdmissionQueue`] with a budget
-//! of CPU time. The budget is refilled once per *round*, the time that a task takes to get through the run queue.
+//! all, and clients would time out just before they are served. Each stage therefore has an [`AdmissionQueue`] with a budget
+//! of CPU time. The budget is refilled once per *pass*, the time that a task takes to get through the run queue.
 //!
 //! - A delivery waits for only one refill's worth of new clients, however many there are: usually a few milliseconds.
-//! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
-//! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
-//! - New clients may also [take turns with deliveries](RecentRounds::refill_beside_deliveries), as long as the measured
-//!   rounds stay short. Beside a topic that is too busy for short rounds anyway, they get most of the CPU: fan-out loses
-//!   no throughput in longer rounds, because it then sends more messages with each write.
+//! - If the threads have nothing else to do, passes follow each other at once, and new clients get all of the CPU.
+//! - If other work makes the passes long, the refill grows with them, so that new clients keep a share.
+//! - New clients may also [alternate with deliveries](RecentPasses::refill_beside_deliveries), as long as the measured
+//!   passes stay short. Beside a topic that is too busy for short passes anyway, they get most of the CPU: fan-out loses
+//!   no throughput in longer passes, because it then sends more messages with each write.
 //! - A client is shed only before a stage. Handshakes are admitted no faster than their streams can be opened, so the
 //!   clients that must wait do so before the node has spent anything on them.
 //! - Parsing and rejecting requests can't be avoided, so that work has no budget, but [a low priority](turns).
@@ -21,8 +21,8 @@
 //! Of the session checks that got no answer, only those that this node has skipped delay leaves (`unchecked_streams`).
 
 mod client_cost;
+mod passes;
 mod queue;
-mod rounds;
 mod service_rate;
 #[cfg(test)]
 mod tests;
@@ -39,9 +39,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
+use self::passes::{Pass, RecentPasses};
 use self::queue::AdmissionQueue;
 pub(crate) use self::queue::CpuPermit;
-use self::rounds::{RecentRounds, Round};
 use self::turns::Turns;
 pub(crate) use self::unchecked_streams::UncheckedStreamGuard;
 use self::unchecked_streams::UncheckedStreams;
@@ -226,7 +226,7 @@ impl Overload {
         }
     }
 
-    /// Refills a stage's CPU budget once per round (one pass through the run queue). This must run on the stream
+    /// Refills a stage's CPU budget once per pass through the run queue. This must run on the stream
     /// threads, and ends only when they shut down.
     pub(super) async fn run_budget_refills(
         self: Arc<Self>,
@@ -237,7 +237,7 @@ impl Overload {
         // clients, so that they don't delay the shutdown.
         let _refilling = self.queue(stage).begin_refills();
 
-        let mut rounds = RecentRounds::default();
+        let mut passes = RecentPasses::default();
         loop {
             self.queue(stage).needs_refill().await;
             let began = Instant::now();
@@ -246,7 +246,7 @@ impl Overload {
 
             // tokio prefers the tasks that a runtime's own threads wake. Refilling from another thread puts the admitted
             // clients at the end of the shared run queue, and this task behind them.
-            let amount = self.refill_amount(stage, &rounds);
+            let amount = self.refill_amount(stage, &passes);
             let overload = Arc::clone(&self);
             let Ok(admitted) = task::spawn_blocking(move || overload.refill_and_admit(stage, amount)).await else {
                 return;
@@ -254,16 +254,16 @@ impl Overload {
 
             // The admitted clients may still be in another run queue: the kernel's, if there are more threads than cores,
             // or that of Raft's threads, if their connections also carry publishes. Admitting more would flood it.
-            let threads = rounds.usable_threads(self.stream_threads);
+            let threads = passes.usable_threads(self.stream_threads);
             let _ = timeout(OVERLOADED_AFTER_WAIT, self.queue(stage).wait_for_free_thread(threads)).await;
 
-            // A round includes the requests that wait to be parsed or rejected. Otherwise admissions would overtake
+            // A pass includes the requests that wait to be parsed or rejected. Otherwise admissions would overtake
             // them, and their clients would time out.
             self.turns.wait().await;
 
             let delivered = delivery_counts();
             let saturating = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
-            rounds.record(Round {
+            passes.record(Pass {
                 elapsed: began.elapsed(),
                 cpu_time: process_cpu_time().saturating_sub(cpu_time_before),
                 admitted,
@@ -294,17 +294,17 @@ impl Overload {
         queue.refill(amount)
     }
 
-    /// The CPU time to add to a stage's budget: a share of what the whole process used during the last round, or more
+    /// The CPU time to add to a stage's budget: a share of what the whole process used during the last pass, or more
     /// beside deliveries.
-    fn refill_amount(&self, stage: AdmissionStage, rounds: &RecentRounds) -> Duration {
-        // Opening a stream causes more work later, such as its replay, which counts towards the round. Streams therefore
+    fn refill_amount(&self, stage: AdmissionStage, passes: &RecentPasses) -> Duration {
+        // Opening a stream causes more work later, such as its replay, which counts towards the pass. Streams therefore
         // get a smaller share and maximum.
-        let min = CPU_REFILL_MIN * rounds.usable_threads(self.stream_threads);
-        let stream_share = (rounds.cpu_time_to_share() / 8).clamp(min, 10 * min);
-        let handshake_share = (rounds.cpu_time_to_share() / 4).clamp(min, 100 * min);
+        let min = CPU_REFILL_MIN * passes.usable_threads(self.stream_threads);
+        let stream_share = (passes.cpu_time_to_share() / 8).clamp(min, 10 * min);
+        let handshake_share = (passes.cpu_time_to_share() / 4).clamp(min, 100 * min);
 
         let beside_deliveries =
-            |queue: &AdmissionQueue| rounds.refill_beside_deliveries(queue.cpu_seconds_per_client());
+            |queue: &AdmissionQueue| passes.refill_beside_deliveries(queue.cpu_seconds_per_client());
         let for_streams = stream_share.max(beside_deliveries(&self.streams));
         let for_handshakes = handshake_share.max(beside_deliveries(&self.handshakes));
 

@@ -119,7 +119,7 @@ impl AdmissionQueue {
         let mut admitted = Vec::new();
 
         let mut state = self.state.lock();
-        state.service_rate.record_round(Instant::now());
+        state.service_rate.record_pass(Instant::now());
         state.budget_cpu_seconds = (state.budget_cpu_seconds + added).min(added.max(self.cpu_budget_capacity));
         while state.budget_cpu_seconds > 0.0
             && let Some(waiter) = state.pop()

@@ -11,26 +11,26 @@ use crate::control::timing::PAUSED_AFTER;
 
 #[derive(Debug)]
 pub(super) struct ServiceRate {
-    /// The total length of the completed rounds, without pauses.
+    /// The total length of the completed passes, without pauses.
     service_time: Duration,
     admissions: u32,
-    round_began: Instant,
-    previous_round: Duration,
+    pass_began: Instant,
+    previous_pass: Duration,
 }
 
 impl ServiceRate {
     pub(super) fn starting_at(now: Instant) -> Self {
-        Self { service_time: Duration::ZERO, admissions: 0, round_began: now, previous_round: Duration::ZERO }
+        Self { service_time: Duration::ZERO, admissions: 0, pass_began: now, previous_pass: Duration::ZERO }
     }
 
-    /// Ends the current round, and begins the next.
-    pub(super) fn record_round(&mut self, now: Instant) {
-        let round = now - self.round_began;
+    /// Ends the current pass, and begins the next.
+    pub(super) fn record_pass(&mut self, now: Instant) {
+        let pass = now - self.pass_began;
 
-        // A pause makes a single round very long, whereas load also lengthens the round before it.
-        self.service_time += if round > PAUSED_AFTER { round.min(self.previous_round) } else { round };
-        self.previous_round = round;
-        self.round_began = now;
+        // A pause makes a single pass very long, whereas load also lengthens the pass before it.
+        self.service_time += if pass > PAUSED_AFTER { pass.min(self.previous_pass) } else { pass };
+        self.previous_pass = pass;
+        self.pass_began = now;
     }
 
     pub(super) fn record_admission(&mut self) {

@@ -28,9 +28,9 @@ struct Load {
     step_cost: Duration,
     /// The CPU time that each client causes after its stage, such as its replay. The budget doesn't count it.
     follow_up_cost: Duration,
-    /// The CPU time that other work needs in each round.
+    /// The CPU time that other work needs in each pass.
     other_work: Duration,
-    /// The number of readers of a shared topic. Each gets at most one delivery in a round.
+    /// The number of readers of a shared topic. Each gets at most one delivery in a pass.
     shared_readers: u32,
     /// The messages per second to that topic.
     shared_rate: u32,
@@ -64,17 +64,17 @@ struct Outcome {
     /// How long each admitted client had waited.
     waits: Vec<Duration>,
     shed: usize,
-    round_times: Vec<Duration>,
+    pass_times: Vec<Duration>,
 }
 
 impl Outcome {
-    /// The longest round after the first few seconds, in which the node learns what a client costs.
-    fn longest_steady_round(&self) -> Duration {
-        self.round_times[self.round_times.len() / 4..].iter().copied().max().expect("there were rounds")
+    /// The longest pass after the first few seconds, in which the node learns what a client costs.
+    fn longest_steady_pass(&self) -> Duration {
+        self.pass_times[self.pass_times.len() / 4..].iter().copied().max().expect("there were passes")
     }
 }
 
-/// Runs rounds for `duration`.
+/// Runs passes for `duration`.
 async fn simulate(load: Load, duration: Duration) -> Outcome {
     let overload = Arc::new(Overload::new(load.stream_threads));
     let outcome = Arc::<Mutex<Outcome>>::default();
@@ -100,17 +100,17 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
         });
     }
 
-    let rounds = async {
-        let mut rounds = RecentRounds::default();
+    let passes = async {
+        let mut passes = RecentPasses::default();
         let began = Instant::now();
         let (mut previous_start, mut start) = (Duration::ZERO, Duration::ZERO);
         loop {
-            let admitted = overload.refill_and_admit(load.stage, overload.refill_amount(load.stage, &rounds));
+            let admitted = overload.refill_and_admit(load.stage, overload.refill_amount(load.stage, &passes));
             // The clock advances only after the admitted clients have run.
             sleep(MS).await;
             let admitted_work = mem::take(&mut *cpu_time_used.lock());
 
-            // A round delivers the messages that were published during the previous one.
+            // A pass delivers the messages that were published during the previous one.
             let published =
                 |rate: u32| u32::try_from((start * rate).as_secs() - (previous_start * rate).as_secs()).unwrap();
             let (personal_messages, shared_messages) = (published(load.personal_rate), published(load.shared_rate));
@@ -119,25 +119,25 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
 
             let cpu_time = admitted_work + load.other_work + delivery_work;
             let elapsed = cpu_time * SLOWDOWN;
-            rounds.record(Round {
+            passes.record(Pass {
                 elapsed,
                 cpu_time,
                 admitted,
                 deliveries: personal_messages + shared_deliveries,
                 merged_messages: load.shared_readers * shared_messages - shared_deliveries,
             });
-            outcome.lock().round_times.push(elapsed);
+            outcome.lock().pass_times.push(elapsed);
 
             (previous_start, start) = (start, start + elapsed);
             sleep_until(began + start).await;
         }
     };
-    let _: Result<(), _> = timeout(duration, rounds).await;
+    let _: Result<(), _> = timeout(duration, passes).await;
     mem::take(&mut *outcome.lock())
 }
 
-fn refill_after_idle_round(overload: &Overload, stage: AdmissionStage) {
-    overload.refill_and_admit(stage, overload.refill_amount(stage, &RecentRounds::default()));
+fn refill_after_idle_pass(overload: &Overload, stage: AdmissionStage) {
+    overload.refill_and_admit(stage, overload.refill_amount(stage, &RecentPasses::default()));
 }
 
 fn capacity(step_cost: Duration, duration: Duration) -> u32 {
@@ -161,8 +161,8 @@ async fn at_ten_times_its_capacity_a_node_keeps_its_throughput_and_bounds_run_qu
         assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{stage:?}: {} of {capacity}", outcome.waits.len());
         assert!(served_quickly >= capacity as usize * 8 / 10, "{stage:?}: {served_quickly} of {capacity}");
         assert!(outcome.shed > capacity as usize, "{stage:?}: {}", outcome.shed);
-        let longest_round = outcome.round_times.into_iter().max().expect("there were rounds");
-        assert!(longest_round <= (CPU_BURST + 2 * step_cost) * SLOWDOWN, "{stage:?}: {longest_round:?}");
+        let longest_pass = outcome.pass_times.into_iter().max().expect("there were passes");
+        assert!(longest_pass <= (CPU_BURST + 2 * step_cost) * SLOWDOWN, "{stage:?}: {longest_pass:?}");
     }
 }
 
@@ -186,7 +186,7 @@ async fn next_to_a_busy_topic_new_clients_get_most_of_the_cpu_and_run_queue_late
 
         let percent = 100 * outcome.waits.len() / capacity(MS, duration) as usize;
         assert!(percent >= 75, "{stage:?}: {percent} %");
-        assert!(outcome.longest_steady_round() <= 250 * MS, "{stage:?}: {:?}", outcome.longest_steady_round());
+        assert!(outcome.longest_steady_pass() <= 250 * MS, "{stage:?}: {:?}", outcome.longest_steady_pass());
     }
 }
 
@@ -200,8 +200,8 @@ async fn on_a_node_that_keeps_up_new_clients_delay_messages_by_at_most_250_ms() 
         let load = Load { personal_rate, shared_rate, shared_readers: 400, follow_up_cost, clients: 20_000, ..storm };
         let outcome = simulate(load, duration).await;
 
-        let longest_round = outcome.longest_steady_round();
-        assert!(longest_round <= 250 * MS, "{personal_rate}/s, {follow_up_cost:?}: {longest_round:?}");
+        let longest_pass = outcome.longest_steady_pass();
+        assert!(longest_pass <= 250 * MS, "{personal_rate}/s, {follow_up_cost:?}: {longest_pass:?}");
 
         // The messages need at most half of the CPU, and new clients get most of the rest.
         let percent = 100 * outcome.waits.len() / capacity(load.step_cost + follow_up_cost, duration) as usize;
@@ -211,13 +211,13 @@ async fn on_a_node_that_keeps_up_new_clients_delay_messages_by_at_most_250_ms() 
 
 #[test]
 fn the_estimate_of_usable_threads_tracks_the_cpu_cores_available_to_the_process() {
-    let mut rounds = RecentRounds::default();
+    let mut passes = RecentPasses::default();
     for (free_cores, expected_threads) in [(64.0, 64), (0.25, 1), (3.8, 8)] {
         for _ in 0..2_000 {
-            let cores = f64::from(rounds.usable_threads(64)).min(free_cores);
-            rounds.record(Round { elapsed: MS, cpu_time: MS.mul_f64(cores), ..Round::default() });
+            let cores = f64::from(passes.usable_threads(64)).min(free_cores);
+            passes.record(Pass { elapsed: MS, cpu_time: MS.mul_f64(cores), ..Pass::default() });
         }
-        assert_eq!(rounds.usable_threads(64), expected_threads);
+        assert_eq!(passes.usable_threads(64), expected_threads);
     }
 }
 
@@ -251,7 +251,7 @@ async fn clients_that_keep_returning_do_not_starve_each_other() {
 
     for _ in 0..2_000 {
         assert!(timeout(10 * MS, clients.next()).await.is_err(), "a client was shed");
-        refill_after_idle_round(&overload, AdmissionStage::OpenStream);
+        refill_after_idle_pass(&overload, AdmissionStage::OpenStream);
     }
     assert!(overload.is_overloaded());
 }
@@ -267,13 +267,13 @@ async fn no_client_is_shed_after_its_handshake_even_if_handshakes_are_cheaper_th
     let clients: FuturesUnordered<_> = (0..8_000).map(|_| connect()).collect();
     let mut outcomes = clients.collect::<Vec<_>>();
 
-    // Each round has the budget for one stream, so about 800 are opened before the other clients have waited too long.
+    // Each pass has the budget for one stream, so about 800 are opened before the other clients have waited too long.
     let outcomes = loop {
         if let Ok(outcomes) = timeout(10 * MS, &mut outcomes).await {
             break outcomes;
         }
-        refill_after_idle_round(&overload, AdmissionStage::Handshake);
-        refill_after_idle_round(&overload, AdmissionStage::OpenStream);
+        refill_after_idle_pass(&overload, AdmissionStage::Handshake);
+        refill_after_idle_pass(&overload, AdmissionStage::OpenStream);
     };
     let connected = outcomes.iter().flatten().count();
     assert!(connected >= 750, "{connected}");
@@ -355,11 +355,11 @@ async fn a_long_admission_wait_marks_the_node_as_overloaded_even_if_the_client_g
     let overload = without_budget();
     let mut client = Box::pin(overload.admit_handshake(8 * SECOND));
     assert!(client.as_mut().now_or_never().is_none());
-    refill_after_idle_round(&overload, AdmissionStage::Handshake);
+    refill_after_idle_pass(&overload, AdmissionStage::Handshake);
     assert!(!overload.is_overloaded() && !overload.report().expects_clients);
 
     advance(OVERLOADED_AFTER_WAIT).await;
-    refill_after_idle_round(&overload, AdmissionStage::Handshake);
+    refill_after_idle_pass(&overload, AdmissionStage::Handshake);
     drop(client);
     assert!(overload.is_overloaded() && overload.report().expects_clients);
 }
@@ -383,22 +383,22 @@ async fn the_retry_delay_of_shed_streams_follows_the_rate_at_which_streams_are_a
 
 #[tokio::test(start_paused = true)]
 async fn the_measured_admission_interval_includes_slow_scheduling_but_not_process_pauses() {
-    for (rounds_ms, interval_ms) in [([2, 2, 2, 2], 2), ([2, 6_000, 2, 3_000], 2), ([2_000; 4], 1_500)] {
+    for (passes_ms, interval_ms) in [([2, 2, 2, 2], 2), ([2, 6_000, 2, 3_000], 2), ([2_000; 4], 1_500)] {
         let overload = without_budget();
         let mut clients: Vec<_> = (0..10).map(|_| Box::pin(overload.admit_stream(1))).collect();
         assert!(clients.iter_mut().all(|client| client.as_mut().now_or_never().is_none()));
 
-        // Each round admits one client.
+        // Each pass admits one client.
         let mut refill = SECOND;
-        for round_ms in rounds_ms {
-            advance(round_ms * MS).await;
+        for pass_ms in passes_ms {
+            advance(pass_ms * MS).await;
             overload.streams.refill(refill);
             refill = Duration::from_secs_f64(overload.streams.cpu_seconds_per_client());
         }
 
-        // After a pause, the clients time out before the next round.
+        // After a pause, the clients time out before the next pass.
         advance(6 * SECOND).await;
-        assert_eq!(overload.streams.admission_interval(), Some(interval_ms * MS), "{rounds_ms:?}");
+        assert_eq!(overload.streams.admission_interval(), Some(interval_ms * MS), "{passes_ms:?}");
     }
 }
 
@@ -467,15 +467,15 @@ async fn the_overload_state_and_retry_delay_reset_quickly_but_shed_clients_are_s
 #[tokio::test(start_paused = true)]
 async fn no_client_waits_for_admission_once_budget_refills_have_stopped() {
     let overload = Arc::new(Overload::new(1));
-    let mut rounds =
+    let mut passes =
         Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake, DeliveryCounts::default));
-    assert!(rounds.as_mut().now_or_never().is_none());
+    assert!(passes.as_mut().now_or_never().is_none());
 
     let _whole_budget: Vec<_> = std::iter::from_fn(|| overload.handshakes.try_admit()).collect();
     let mut waiting = Box::pin(overload.admit_handshake(SECOND));
     assert!(waiting.as_mut().now_or_never().is_none());
 
-    drop(rounds);
+    drop(passes);
     assert!(waiting.await.is_some());
     assert!(overload.admit_handshake(SECOND).await.is_some());
 }

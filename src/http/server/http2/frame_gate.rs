@@ -1,7 +1,7 @@
 //! Passes a client's frames to `h2` a few at a time.
 //!
 //! `h2` decodes everything that it can read before it returns a request, and a byte of a header can grow to eighty. Its
-//! tables never shrink either. So it gets a few frames in each round, after which the connection takes out what they
+//! tables never shrink either. So it gets a few frames in each burst, after which the connection takes out what they
 //! contained. A block of headers waits here until it is complete.
 
 use std::io;
@@ -17,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::PREFACE;
 use crate::http::server::HEAD_BYTES_MAX;
 
-const FRAMES_PER_ROUND: usize = 16;
+const FRAMES_PER_BURST: usize = 16;
 
-/// Each of these bytes of headers counts as a further frame, since the input is charged only between rounds.
+/// Each of these bytes of headers counts as a further frame, since the input is charged only between bursts.
 const HEADER_BYTES_PER_FRAME: usize = 2 * 1024;
 
 /// The largest frame that a client may send (RFC 9113, section 4.2), and the size of a read.
@@ -60,12 +60,12 @@ struct Counts {
 }
 
 impl GateControl {
-    pub(super) fn begin_round(&self, may_read: bool) {
-        self.0.lock().frames_allowed = if may_read { FRAMES_PER_ROUND } else { 0 };
+    pub(super) fn begin_burst(&self, may_read: bool) {
+        self.0.lock().frames_allowed = if may_read { FRAMES_PER_BURST } else { 0 };
     }
 
-    /// Whether the round has ended at its limit, rather than for lack of input.
-    pub(super) fn is_round_used_up(&self) -> bool {
+    /// Whether the burst has ended at its limit, rather than for lack of input.
+    pub(super) fn is_burst_used_up(&self) -> bool {
         self.0.lock().frames_allowed == 0
     }
 
@@ -205,27 +205,27 @@ mod tests {
         let (mut client, socket) = duplex(1 << 20);
         client.write_all(PREFACE).now_or_never().expect("room").expect("open");
         let mut gate = FrameGate::new(socket, Arc::default());
-        assert_eq!(round(&mut client, &mut gate, b""), PREFACE);
+        assert_eq!(burst(&mut client, &mut gate, b""), PREFACE);
         (client, gate)
     }
 
-    /// Sends `input`, and returns what passes in one round.
-    fn round(client: &mut DuplexStream, gate: &mut FrameGate<DuplexStream>, input: &[u8]) -> Vec<u8> {
+    /// Sends `input`, and returns what passes in one burst.
+    fn burst(client: &mut DuplexStream, gate: &mut FrameGate<DuplexStream>, input: &[u8]) -> Vec<u8> {
         client.write_all(input).now_or_never().expect("room").expect("open");
-        gate.control.begin_round(true);
+        gate.control.begin_burst(true);
         let mut passed = Vec::new();
         assert!(gate.read_to_end(&mut passed).now_or_never().is_none());
         passed
     }
 
     #[test]
-    fn a_round_passes_a_limited_number_of_frames() {
+    fn a_burst_passes_a_limited_number_of_frames() {
         let (mut client, mut gate) = gate();
         let data = frame(0, 0, 3);
-        assert_eq!(round(&mut client, &mut gate, &data.repeat(FRAMES_PER_ROUND + 1)), data.repeat(FRAMES_PER_ROUND));
-        assert!(gate.control.is_round_used_up());
-        assert_eq!(round(&mut client, &mut gate, b""), data);
-        assert!(!gate.control.is_round_used_up());
+        assert_eq!(burst(&mut client, &mut gate, &data.repeat(FRAMES_PER_BURST + 1)), data.repeat(FRAMES_PER_BURST));
+        assert!(gate.control.is_burst_used_up());
+        assert_eq!(burst(&mut client, &mut gate, b""), data);
+        assert!(!gate.control.is_burst_used_up());
     }
 
     #[test]
@@ -240,8 +240,8 @@ mod tests {
             let (mut client, mut gate) = gate();
             let block = [start.clone(), rest].concat();
             let (most, last) = block.split_at(block.len() - 1);
-            assert_eq!(round(&mut client, &mut gate, most), b"");
-            assert_eq!(round(&mut client, &mut gate, last), block);
+            assert_eq!(burst(&mut client, &mut gate, most), b"");
+            assert_eq!(burst(&mut client, &mut gate, last), block);
         }
     }
 
@@ -255,7 +255,7 @@ mod tests {
             let input: Vec<u8> = frames.flat_map(|(kind, flags, length)| frame(kind, flags, length)).collect();
             let (mut client, mut gate) = gate();
             let pieces = input.chunks(piece_bytes).chain([&[][..]; 3]);
-            let passed: Vec<u8> = pieces.flat_map(|piece| round(&mut client, &mut gate, piece)).collect();
+            let passed: Vec<u8> = pieces.flat_map(|piece| burst(&mut client, &mut gate, piece)).collect();
             prop_assert_eq!(passed, input);
         }
     }

@@ -4,7 +4,7 @@
 //! Here whoever queues a frame also writes it (`shared`), so the broker's write groups reach HTTP/2 streams (`responder`).
 //! The connection's task only reads, and finishes the writes that had to wait.
 //!
-//! A connection reads in rounds of a few frames (`frame_gate`), and leaves no input in `h2` between them (`body`). What
+//! A connection reads in bursts of a few frames (`frame_gate`), and leaves no input in `h2` between them (`body`). What
 //! callers without permission hold is charged to its `budget`.
 //!
 //! However the server ends a connection, its last frame is a GOAWAY with the last request that may have been handled. So a
@@ -152,9 +152,9 @@ struct Client<'a, S> {
 }
 
 impl<S: Service, I: Io> Http2<'_, S, I> {
-    /// Reads one round of frames, and writes what is queued. It is ready once the connection has ended.
-    fn poll_round(&mut self, cx: &mut Context<'_>, may_read: bool) -> Poll<()> {
-        self.connection.gate.begin_round(may_read && !self.has_unsent_refusal);
+    /// Reads one burst of frames, and writes what is queued. It is ready once the connection has ended.
+    fn poll_burst(&mut self, cx: &mut Context<'_>, may_read: bool) -> Poll<()> {
+        self.connection.gate.begin_burst(may_read && !self.has_unsent_refusal);
         while let Poll::Ready(next) = self.connection.poll_accept(cx) {
             let Some((request, respond)) = next else { return Poll::Ready(()) };
             self.has_unsafe_method |= !request.method().is_safe();
@@ -172,8 +172,8 @@ impl<S: Service, I: Io> Http2<'_, S, I> {
             self.has_unsent_refusal = false;
             self.connection.record_flush();
         }
-        // Other tasks run before the next round, so that this round's requests can be authorized meanwhile.
-        if may_read && !self.has_unsent_refusal && self.connection.gate.is_round_used_up() {
+        // Other tasks run before the next burst, so that this burst's requests can be authorized meanwhile.
+        if may_read && !self.has_unsent_refusal && self.connection.gate.is_burst_used_up() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -233,7 +233,7 @@ impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
 
         self.apply_permissions();
         let may_read = self.charge_input();
-        if self.poll_round(cx, may_read).is_ready() {
+        if self.poll_burst(cx, may_read).is_ready() {
             return Poll::Ready(CloseReason::Client);
         }
         if may_read && self.charge_input() {

@@ -18,7 +18,7 @@ use crate::node::cluster::wire::{BootstrapPeer, Discovered};
 /// The timeout of a discovery request that is sent only once.
 const SINGLE_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the other nodes have answered in one round of discovery.
+/// What the other nodes have answered in one attempt at discovery.
 #[derive(Debug, Default)]
 pub(super) struct DiscoveryResponses {
     pub(super) new_nodes: BTreeMap<String, BootstrapPeer>,
@@ -64,7 +64,7 @@ impl Bootstrap {
 
     /// Sends a discovery request to the `--join` addresses, and to the voters of the proposed cluster that this node
     /// has promised to join.
-    pub(super) async fn run_discovery_round(&self, seeds: &[Seed], peers: &Peers) -> DiscoveryResponses {
+    pub(super) async fn attempt_discovery(&self, seeds: &[Seed], peers: &Peers) -> DiscoveryResponses {
         let mut addresses = BTreeMap::new();
         if let Some((plan, _)) = &self.state().promised_plan {
             addresses.extend(plan.voters.iter().map(|voter| (voter.peer.clone(), AddressSource::Advertised)));

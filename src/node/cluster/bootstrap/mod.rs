@@ -82,7 +82,7 @@ struct State {
     /// The file in which this node saves the bootstrap plan that it promises to join, or `None` while it accepts no
     /// plans.
     plan_file: Option<BootstrapPlanFile>,
-    /// The other new nodes that responded in the last round of discovery.
+    /// The other new nodes that responded in the last attempt at discovery.
     discovered_addresses: BTreeSet<String>,
     /// The proposed cluster that this node has promised to join, and the time of the promise unless it predates a
     /// restart.
@@ -202,7 +202,7 @@ impl Bootstrap {
         let mut logged = None;
         loop {
             let asked_at = Instant::now();
-            let responses = self.run_discovery_round(seeds, peers).await;
+            let responses = self.attempt_discovery(seeds, peers).await;
             if let Some(peer) = responses.protected_node.clone()
                 && self.inner.protection == Protection::Missing
             {
