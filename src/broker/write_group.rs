@@ -5,7 +5,7 @@
 //! topic's log, and the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again
 //! as soon as its sink refuses a batch, or its task has something else to do.
 //!
-//! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber,
+//! Groups are for topics whose subscribers keep up. The scheduler polls a group as often as a single subscriber,
 //! so on a saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
 //!
 //! The in-memory log keeps a batch until all active subscribers have taken it. The group is itself a subscriber of the

@@ -1,10 +1,10 @@
 //! Paces the session checks that were skipped, late or failed, and whose streams are served anonymously meanwhile.
 //!
 //! Such a check needs a new request, since only a response can carry the application's `Set-Cookie`. The streams
-//! therefore take turns to reconnect, and only while the application has capacity to spare. A turn can't reserve a
-//! permit, because its request comes later, and perhaps to another node. The rate of turns adapts instead: it rises
+//! therefore wait for a time *slot* to reconnect, and only while the application has capacity to spare. A slot can't reserve a
+//! permit, because its request comes later, and perhaps to another node. The rate of slots adapts instead: it rises
 //! slowly enough for the first calls to reveal a queue, and falls while they occupy half of the
-//! [adaptive limit](super::concurrency). While calls fail, each turn above the lowest rate needs a timely answer to earn it.
+//! [adaptive limit](super::concurrency). While calls fail, each slot above the lowest rate needs a timely answer to earn it.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 /// How long calls count as failing after the last one that was late or has failed.
 pub(crate) const FAILURE_TTL: Duration = Duration::from_secs(35);
 
-/// More than one turn for each answer lets the rate rise, even if some sessions always fail.
-const TURNS_PER_ANSWER: usize = 2;
+/// More than one slot for each answer lets the rate rise, even if some sessions always fail.
+const SLOTS_PER_ANSWER: usize = 2;
 
-const TURNS_PER_SECOND_MIN: f64 = 2.0;
-const TURNS_PER_SECOND_MAX: f64 = 500.0;
+const SLOTS_PER_SECOND_MIN: f64 = 2.0;
+const SLOTS_PER_SECOND_MAX: f64 = 500.0;
 
 /// How much the rate of deferred checks rises with each check. The rate thus doubles in about three seconds.
 const RATE_INCREASE: f64 = 0.25;
@@ -36,51 +36,51 @@ const RATE_TTL: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct DeferredChecks {
     pace: Mutex<Pace>,
-    earned_turns: Semaphore,
+    earned_slots: Semaphore,
     last_failure: parking_lot::Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
 struct Pace {
-    turns_per_second: f64,
-    last_turn: Instant,
+    slots_per_second: f64,
+    last_slot: Instant,
 }
 
 impl DeferredChecks {
     pub(super) fn new() -> Self {
-        let pace = Pace { turns_per_second: TURNS_PER_SECOND_MIN, last_turn: Instant::now() };
-        Self { pace: pace.into(), earned_turns: Semaphore::new(0), last_failure: None.into() }
+        let pace = Pace { slots_per_second: SLOTS_PER_SECOND_MIN, last_slot: Instant::now() };
+        Self { pace: pace.into(), earned_slots: Semaphore::new(0), last_failure: None.into() }
     }
 
     pub(super) fn record_call(&self, is_answered_in_time: bool) {
         if !is_answered_in_time {
             *self.last_failure.lock() = Some(Instant::now());
-        } else if self.earned_turns.available_permits() <= TURNS_PER_ANSWER {
-            self.earned_turns.add_permits(TURNS_PER_ANSWER);
+        } else if self.earned_slots.available_permits() <= SLOTS_PER_ANSWER {
+            self.earned_slots.add_permits(SLOTS_PER_ANSWER);
         }
     }
 
     /// Waits until the caller may have its session checked. Dropping the future gives up its place in the queue.
-    pub(super) async fn wait_for_turn(&self, has_spare_capacity: impl Fn() -> bool) {
+    pub(super) async fn wait_for_slot(&self, has_spare_capacity: impl Fn() -> bool) {
         let mut pace = self.pace.lock().await;
-        sleep_until(pace.last_turn + Duration::from_secs_f64(pace.turns_per_second.recip())).await;
+        sleep_until(pace.last_slot + Duration::from_secs_f64(pace.slots_per_second.recip())).await;
 
         let are_calls_failing = self.last_failure.lock().is_some_and(|at| at.elapsed() < FAILURE_TTL);
-        let due_at_lowest_rate = pace.last_turn + Duration::from_secs_f64(TURNS_PER_SECOND_MIN.recip());
-        let earned_turn = async { self.earned_turns.acquire().await.map(SemaphorePermit::forget) };
-        let is_earned = !are_calls_failing || timeout_at(due_at_lowest_rate, earned_turn).await.is_ok();
+        let due_at_lowest_rate = pace.last_slot + Duration::from_secs_f64(SLOTS_PER_SECOND_MIN.recip());
+        let earned_slot = async { self.earned_slots.acquire().await.map(SemaphorePermit::forget) };
+        let is_earned = !are_calls_failing || timeout_at(due_at_lowest_rate, earned_slot).await.is_ok();
 
         while !has_spare_capacity() {
             sleep(BUSY_POLL_INTERVAL).await;
-            pace.turns_per_second = (pace.turns_per_second * RATE_DECREASE_FACTOR).max(TURNS_PER_SECOND_MIN);
+            pace.slots_per_second = (pace.slots_per_second * RATE_DECREASE_FACTOR).max(SLOTS_PER_SECOND_MIN);
         }
 
-        if pace.last_turn.elapsed() >= RATE_TTL {
-            pace.turns_per_second = TURNS_PER_SECOND_MIN;
+        if pace.last_slot.elapsed() >= RATE_TTL {
+            pace.slots_per_second = SLOTS_PER_SECOND_MIN;
         } else if is_earned {
-            pace.turns_per_second = (pace.turns_per_second + RATE_INCREASE).min(TURNS_PER_SECOND_MAX);
+            pace.slots_per_second = (pace.slots_per_second + RATE_INCREASE).min(SLOTS_PER_SECOND_MAX);
         }
-        pace.last_turn = Instant::now();
+        pace.last_slot = Instant::now();
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
             let permits = Permits::new();
             let checks = DeferredChecks::new();
             let queueing_delay_of_check = async || {
-                checks.wait_for_turn(|| permits.has_spare()).await;
+                checks.wait_for_slot(|| permits.has_spare()).await;
                 sleep(RECONNECT_TIME).await;
 
                 let arrived = Instant::now();

@@ -297,7 +297,7 @@ impl ForwardAuth {
     /// Waits until a stream whose session check was deferred may [reconnect](deferred) to be checked.
     /// Clients that are still waiting for a stream have priority.
     pub(crate) async fn wait_for_spare_call(&self, are_clients_waiting: impl Fn() -> bool) {
-        self.deferred_checks.wait_for_turn(|| !are_clients_waiting() && self.permits.has_spare()).await;
+        self.deferred_checks.wait_for_slot(|| !are_clients_waiting() && self.permits.has_spare()).await;
     }
 
     /// Whether the application has answered the last call in time.

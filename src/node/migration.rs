@@ -235,7 +235,7 @@ impl StreamMigrations {
         {
             let Some(migration) = self.latest.lock().clone() else { return };
             let time_left = window_max.saturating_sub(migration.window + migration.started_at.elapsed());
-            let turn = async {
+            let room_for_next_group = async {
                 sleep(NEXT_GROUP_CHECK_INTERVAL).await;
                 while !(targets_have_room(Arc::clone(&migration)).await && migration.can_move_more_streams()) {
                     sleep(NEXT_GROUP_CHECK_INTERVAL).await;
@@ -245,7 +245,7 @@ impl StreamMigrations {
                 biased;
                 // Another migration has replaced this one.
                 _ = changes.changed() => continue,
-                _ = timeout(time_left / u32::from(pending_groups), turn) => {}
+                _ = timeout(time_left / u32::from(pending_groups), room_for_next_group) => {}
             }
 
             self.pending_groups.send_modify(|pending_groups| *pending_groups = pending_groups.saturating_sub(1));

@@ -236,7 +236,7 @@ fn defer_check(app: &App, forward_auth: &Arc<ForwardAuth>, cause: Unavailable) -
         }
         forward_auth.wait_for_spare_call(|| node.overload().is_overloaded()).await;
 
-        // The client may reconnect to another node, in which case this one never sees its check. A turn alone is no
+        // The client may reconnect to another node, in which case this one never sees its check. A slot alone is no
         // progress, because failed calls free their permits too.
         if forward_auth.is_responding() {
             node.overload().unchecked_streams.record_progress();

@@ -39,13 +39,13 @@ pub(crate) struct DeferredSessionCheck {
 }
 
 impl DeferredSessionCheck {
-    /// Creates a check that is due when `turn` completes. `turn` runs in a task of its own, so that a stalled stream can't
+    /// Creates a check that is due when `slot` completes. `slot` runs in a task of its own, so that a stalled stream can't
     /// hold up the checks behind it. The task ends early if the check is dropped.
-    pub(crate) fn due_after(is_skipped: bool, turn: impl Future<Output = ()> + Send + 'static) -> Self {
+    pub(crate) fn due_after(is_skipped: bool, slot: impl Future<Output = ()> + Send + 'static) -> Self {
         let (sender, is_due) = watch::channel(false);
         tokio::spawn(async move {
             tokio::select! {
-                () = turn => sender.send_modify(|is_due| *is_due = true),
+                () = slot => sender.send_modify(|is_due| *is_due = true),
                 () = sender.closed() => {}
             }
         });
@@ -57,7 +57,7 @@ impl DeferredSessionCheck {
 #[derive(Debug)]
 pub(super) struct Recheck {
     interval: Duration,
-    /// When the client is asked to reconnect. `None` while a deferred session check waits for its turn.
+    /// When the client is asked to reconnect. `None` while a deferred session check waits for its slot.
     pub(super) due: Option<Instant>,
     deferred_session_check: Option<DeferredSessionCheck>,
     /// Delays presence leaves, if the user of an unchecked stream may be a member.
@@ -84,7 +84,7 @@ impl Recheck {
     }
 }
 
-/// Waits for the turn of a deferred session check, and makes its recheck due. Never completes if no check is waiting.
+/// Waits for the slot of a deferred session check, and makes its recheck due. Never completes if no check is waiting.
 pub(super) async fn wait_for_session_check(recheck: &mut Option<Box<Recheck>>) {
     let Some(Recheck { due: due @ None, deferred_session_check: Some(check), .. }) = recheck.as_deref_mut() else {
         return pending().await;
@@ -166,10 +166,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_deferred_session_check_waits_in_the_queue_and_is_cancelled_with_its_stream() {
         let hour = Duration::from_secs(3_600);
-        let (mut queue_entry, turn) = oneshot::channel::<()>();
-        let check = DeferredSessionCheck::due_after(true, async { turn.await.expect("a turn") });
+        let (mut queue_entry, slot) = oneshot::channel::<()>();
+        let check = DeferredSessionCheck::due_after(true, async { slot.await.expect("a slot") });
         let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
-        timeout(hour, wait_for_session_check(&mut recheck)).await.expect_err("it has no turn");
+        timeout(hour, wait_for_session_check(&mut recheck)).await.expect_err("it has no slot");
         assert!(recheck.as_ref().is_some_and(|recheck| !recheck.is_due()));
 
         drop(recheck);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deferred_session_check_is_due_at_its_turn() {
+    async fn a_deferred_session_check_is_due_in_its_slot() {
         let check = DeferredSessionCheck::due_after(true, async {});
         let mut recheck = Some(Box::new(Recheck::for_deferred_session_check(check, None)));
         wait_for_session_check(&mut recheck).await;

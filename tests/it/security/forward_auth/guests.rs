@@ -113,7 +113,7 @@ async fn a_stream_is_checked_again_after_a_late_or_failed_call_but_not_after_a_t
         assert!(began.elapsed() >= Duration::from_secs(30));
     }
 
-    // If the guest had been queued too, they would have had their turn before the others.
+    // If the guest had been queued too, they would have had their slot before the others.
     site.assert_not_asked_to_reconnect(guest).await;
 }
 
@@ -142,7 +142,7 @@ async fn a_failing_application_gets_two_checks_a_second_and_all_users_are_identi
     // The pages open in turn, since a node on busy cores would shed a burst of them.
     let (site, streams) = (&site, &streams_by_user);
     let pages = (0..USERS).map(|user| async move {
-        wait_until("the page's turn", async || (!streams.borrow()[..user].contains(&0)).then_some(())).await;
+        wait_until("the page's slot", async || (!streams.borrow()[..user].contains(&0)).then_some(())).await;
         site.open_page(user, || streams.borrow_mut()[user] += 1).await;
     });
     tokio::select! {
@@ -220,25 +220,25 @@ async fn deferred_auth_checks_do_not_keep_a_disconnected_user_present_while_the_
     wait_until("the user is a member", async || site.room_members().await.contains(&0).then_some(())).await;
     site.force_response(Some((504, "")));
 
-    // The first guest to be served is one whose check was skipped. Their stream ends after their turn.
-    let give_a_guest_a_turn = async |wave: usize| {
+    // The first guest to be served is one whose check was skipped. Their stream ends in their slot.
+    let give_a_guest_a_slot = async |wave: usize| {
         let held = site.hold_responses().await;
         let guests = (0..30).map(|number| Box::pin(site.open_room(format!("visitor={wave}-{number}"))));
         let (stream, ..) = select_all(guests).await;
         drop(held);
         stream.text().await.expect("the stream ends cleanly")
     };
-    assert!(give_a_guest_a_turn(0).await.contains("repl.move"));
+    assert!(give_a_guest_a_slot(0).await.contains("repl.move"));
 
     drop(member);
-    let guests_take_turns = async {
+    let guests_take_slots = async {
         for wave in 1..=usize::MAX {
-            give_a_guest_a_turn(wave).await;
+            give_a_guest_a_slot(wave).await;
         }
     };
     tokio::select! {
         () = wait_until("the member leaves", async || site.room_members().await.is_empty().then_some(())) => {}
-        () = guests_take_turns => unreachable!("guests keep arriving"),
+        () = guests_take_slots => unreachable!("guests keep arriving"),
     }
 }
 
