@@ -10,7 +10,7 @@
 //!
 //! The in-memory log keeps a batch until all active subscribers have taken it. The group is itself a subscriber of the
 //! log. Its members are suspended and resumed under the group's lock, at a point when the group has not read further
-//! than they have, so the handover loses no batch.
+//! than they have, so the switch loses no batch.
 
 #![expect(clippy::disallowed_types, reason = "poisoning: after a panic, members could miss a batch, or get it twice")]
 

@@ -73,17 +73,17 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     ownership::hand_back("recover", &config.data_dir);
 
     let set_aside = set_aside.map(|path| path.display().to_string());
-    let handover = outbox::handover(&config.outbox_table, id);
+    let change_of_owner = outbox::change_of_owner(&config.outbox_table, id);
     // `founded`: whether a new cluster was created. `entry` is the index of the last Raft entry that is kept.
     let document = json!({
         "founded": true, "entry": entry.get(), "time": time.to_string(), "cluster": id.to_string(), "losses": losses,
-        "setAside": set_aside, "outboxHandover": handover,
+        "setAside": set_aside, "outboxHandover": change_of_owner,
     });
     let set_aside = set_aside
         .map(|path| format!("The files that it can't use are in {path}. Delete them once you no longer need them.\n"));
     let text = format!(
         "The node is now the only one of the new cluster {id}.\n{}\
-         If it reads an outbox, hand the table over to it:\n\n  {handover}\n\n\
+         If it reads an outbox, hand the table over to it:\n\n  {change_of_owner}\n\n\
          Start it while the other nodes are stopped. They must join with empty data directories, never with their old ones.\n\n  {}\n",
         set_aside.unwrap_or_default(),
         start_command(matches, &config)

@@ -59,7 +59,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub(crate) use self::schema::{Roles, handover, schema};
+pub(crate) use self::schema::{Roles, change_of_owner, schema};
 use self::target::{Target, TargetError};
 use crate::config::TableName;
 use crate::domain::{Pattern, Selection, TopicName};

@@ -67,6 +67,6 @@ create table {owner} (
 }
 
 /// The statement that gives the outbox to another cluster.
-pub(crate) fn handover(name: &TableName, cluster: Uuid) -> String {
+pub(crate) fn change_of_owner(name: &TableName, cluster: Uuid) -> String {
     format!("update {} set cluster = '{cluster}';", name.quoted(OWNER_SUFFIX))
 }

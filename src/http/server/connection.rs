@@ -33,7 +33,7 @@ use super::{CloseReason, HEAD_BYTES_MAX, Io, Server, Service, ServiceResponse};
 use crate::http::limits::Remote;
 
 /// The slot in which a request handler leaves an SSE stream, which gets the socket once hyper has encoded the headers.
-type StreamHandoverSlot<S> = Arc<Mutex<Option<S>>>;
+type SocketTakeover<S> = Arc<Mutex<Option<S>>>;
 
 struct Http1<'a, I, C: HttpService<Incoming>> {
     connection: Pin<&'a mut http1::Connection<TokioIo<SharedSocket<I>>, C>>,
@@ -58,7 +58,7 @@ where
     I: Io,
 {
     let state = Arc::new(ConnectionState::new(&server.limits));
-    let next = StreamHandoverSlot::default();
+    let next = SocketTakeover::default();
     let admission = ConnectionAdmission::new(&server.admission, remote, ip_charges);
     let service = service_fn(|request: Request<Incoming>| {
         handle(request, remote, &state, &admission, Arc::clone(&next), Arc::clone(server))
@@ -109,7 +109,7 @@ fn handle<S: Service>(
     remote: Remote,
     state: &Arc<ConnectionState>,
     admission: &ConnectionAdmission,
-    next: StreamHandoverSlot<S::Stream>,
+    next: SocketTakeover<S::Stream>,
     server: Arc<Server<S>>,
 ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + use<S> {
     let version = request.version();
