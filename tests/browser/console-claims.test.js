@@ -188,7 +188,7 @@ test("members' data is shown as their tokens have it", {skip}, async (t) => {
   await untilEqual('the data', () => page.locator('[data-label=Data]').allInnerTexts(), [FRAGILE_JSON, 'false'])
 })
 
-test('lists show no outdated rows, and nothing is called missing too early', {skip}, async (t) => {
+test('lists drop outdated rows, and a new topic is never shown as missing', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.send('PUT', '/policies/news', {presence: true})
   await node.send('POST', '/revocations', {subject: 'eve'})

@@ -90,7 +90,7 @@ impl Series {
         Self { id, keeper, renewals: 0, stream: Some(stream), scope }
     }
 
-    /// If this is a poll, returns what it has in common with the others of its series.
+    /// The cache key that the polls of one series have in common. `None` for a stream.
     pub(super) fn poll_series(&self) -> Option<&str> {
         self.stream.is_none().then_some(&self.scope.series)
     }

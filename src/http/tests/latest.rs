@@ -293,7 +293,7 @@ async fn a_node_that_lags_behind_what_the_reader_has_seen_sends_nothing_until_it
 }
 
 #[tokio::test]
-async fn a_complete_stream_does_not_resume_silently_from_the_middle_of_a_round() {
+async fn an_ordinary_stream_gets_an_error_or_a_gap_for_an_id_from_within_a_round() {
     let api = start().await;
     publish(&api, ["c:b", "c:a"], 1).await;
     let mut reader = Reader::new(&api);

@@ -84,7 +84,7 @@ async fn each_line_has_its_own_age_and_writer_seq_and_the_keys_of_the_topics_rou
 }
 
 #[tokio::test]
-async fn a_line_is_permitted_and_reveals_only_what_a_single_publish_would() {
+async fn each_line_needs_permission_and_hides_whether_a_forbidden_topic_exists() {
     let api = Api::with_auth(&["mine", "readable", "secret", "room"]).await;
     let token = token(&["mine", "room"], &["readable"], &[], false);
     let end = json!({ "topic": "room", "messages": [{ "value": 1, "end": true }] });
