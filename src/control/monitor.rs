@@ -231,7 +231,7 @@ mod tests {
         Monitor::default().health(cluster, &ClockOffsets::new())
     }
 
-    fn codes(health: &Health) -> Vec<String> {
+    fn codes(health: &Health) -> Vec<&'static str> {
         health.findings.iter().map(|finding| finding.code.name()).collect()
     }
 
@@ -318,7 +318,7 @@ mod tests {
             report(&mut cluster, 3).ready = false;
 
             let health = health(&cluster);
-            assert_eq!((health.status, &*codes(&health)[0]), expected, "{nodes} {has_started_serving} {is_peer_ready}");
+            assert_eq!((health.status, codes(&health)[0]), expected, "{nodes} {has_started_serving} {is_peer_ready}");
         }
     }
 

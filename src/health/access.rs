@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, FindingCode, Observations, Severity};
+use super::{Finding, FindingCode, Observations};
 use crate::domain::NodeId;
 
 /// The access settings that a node reports to its peers.
@@ -67,8 +67,7 @@ pub(super) fn finding(observations: &Observations) -> Option<Finding> {
     }
 
     let advice = "Unless that is intended, start all nodes with the same settings and environment variables.";
-    let finding = Finding::new(FindingCode::AccessSettingsDiffer, None, differences.join(" "), advice);
-    Some(Finding { status: Severity::Ok, ..finding })
+    Some(Finding::new(FindingCode::AccessSettingsDiffer, None, differences.join(" "), advice))
 }
 
 /// The first two responding nodes whose settings `differ`.

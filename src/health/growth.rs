@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::finding::{FindingCode, format_bytes};
+use super::FindingCode;
+use super::finding::format_bytes;
 
 /// The maximum number of names (of users or topics) that a `Ranking` tracks. A name that accounts for more than
 /// `2 / COUNTED_MAX` of the total amount is never dropped.

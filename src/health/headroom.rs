@@ -1,7 +1,6 @@
 //! Whether the remaining nodes could take the streams of one that fails.
 
-use super::finding::{Finding, FindingCode};
-use super::{Observations, ObservedNode};
+use super::{Finding, FindingCode, Observations, ObservedNode};
 
 /// How many of a node's connections carry streams, and how many may.
 #[derive(Clone, Copy, Debug)]

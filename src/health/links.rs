@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::finding::{Finding, FindingCode};
+use super::{Finding, FindingCode};
 use crate::domain::NodeId;
 
 pub(super) const CHECK_PEER_ADDRESS: &str = "If its address has just changed, wait for DNS caches to expire. Otherwise \

@@ -9,13 +9,18 @@
 //! ```
 
 mod access;
+mod application;
+mod code;
 mod event_log;
 mod finding;
 mod growth;
 mod headroom;
+mod limits;
 mod links;
 mod load;
+mod nodes;
 mod observations;
+mod settings;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -26,12 +31,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(crate) use self::access::AccessSettings;
+pub(crate) use self::code::FindingCode;
 pub(crate) use self::event_log::{Event, EventLog};
-pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
+pub(crate) use self::finding::Finding;
 pub(crate) use self::growth::{Growth, Ranking};
 pub(crate) use self::headroom::StreamConnections;
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
 pub(crate) use self::observations::{DownReason, Observations, ObservedNode, StartPhase};
+pub(crate) use self::settings::CERTIFICATE_WARNING_DAYS;
 pub(crate) use self::storage::DiskUse;
 
 /// `warning`: writes work, but something needs attention. `critical`: writes fail, or a certificate has expired.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::finding::{Finding, FindingCode, format_bytes};
+use super::finding::format_bytes;
+use super::{Finding, FindingCode};
 use crate::domain::NodeId;
 
 const FREE_SPACE: &str = "Delete topics, lower their retention";

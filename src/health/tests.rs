@@ -54,7 +54,7 @@ fn health_names_the_causes_and_how_many_nodes_may_fail() {
         ("", false, "Nothing can be written.", "no_leader"),
     ] {
         let health = Health::of(&observations(nodes, writable));
-        let found: Vec<String> = health.findings.iter().map(|finding| finding.code.name()).collect();
+        let found: Vec<&str> = health.findings.iter().map(|finding| finding.code.name()).collect();
         assert_eq!((&*health.summary, &*found.join(" ")), (summary, codes), "{nodes}");
     }
 }
@@ -172,5 +172,17 @@ fn incompatible_access_settings_are_reported_and_leave_the_cluster_healthy() {
         let health = Health::of(&observations);
         assert_eq!(health.findings.first().map(|finding| &*finding.text), expected);
         assert_eq!(health.status, Severity::Ok);
+    }
+}
+
+#[test]
+fn every_finding_links_to_a_section_of_the_manual() {
+    let headings =
+        include_str!("../../docs/reference/operations.md").lines().filter_map(|line| line.strip_prefix("## "));
+    let anchors: Vec<String> =
+        headings.map(|heading| heading.to_lowercase().replace(',', "").replace(' ', "-")).collect();
+
+    for code in FindingCode::ALL {
+        assert!(anchors.iter().any(|anchor| anchor == code.section()), "{code:?}");
     }
 }

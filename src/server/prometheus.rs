@@ -186,7 +186,7 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
     for finding in health.findings.iter().filter(|finding| finding.needs_attention()) {
         let node = finding.node.map(|node| node.to_string()).unwrap_or_default();
-        ConstGauge::new(1_i64).encode(encoder.encode_family(&[("code", finding.code.name()), ("node", node)])?)?;
+        ConstGauge::new(1_i64).encode(encoder.encode_family(&[("code", finding.code.name()), ("node", &node)])?)?;
     }
     Ok(())
 }
