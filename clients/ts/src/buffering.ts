@@ -1,5 +1,3 @@
-import type {ClientOptions} from './options.js'
-
 /** What a client knows about buffering on its network, and how it reads events as a result. */
 export interface Buffering {
   /** Whether new connections poll. */
@@ -10,6 +8,6 @@ export interface Buffering {
   notBefore: number
 }
 
-export function createBuffering(transport: ClientOptions['transport']): Buffering {
+export function createBuffering(transport: 'stream' | 'polling' | undefined): Buffering {
   return {isPolling: transport === 'polling', isDecided: !!transport, notBefore: 0}
 }

@@ -1,6 +1,7 @@
 import {checkOptions} from './known-options.js'
 import type {Cluster} from './message.js'
-import {REQUEST_OPTION_NAMES, type AnyClient, type RequestOptions} from './topics.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from './request.js'
+import type {AnyClient} from './topics.js'
 
 /** The cluster as one of its nodes sees it. */
 export async function getCluster(client: AnyClient, options: RequestOptions = {}): Promise<Cluster> {

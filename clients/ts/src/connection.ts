@@ -1,12 +1,12 @@
 import {stopwatch} from './clock.js'
-import type {Context} from './context.js'
 import {ReplError, UnavailableError} from './error.js'
 import {send, authorization, foreign, responseError, unavailable} from './http.js'
 import {DATE_ERROR_MS, KEEP_ALIVES_MISSED_MAX, PROMPT_MS_MAX} from './limits.js'
 import {createParser, type StreamEvent} from './parser.js'
 import {avoidOldConnections, withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
-import type {TimeSample} from './start.js'
+import type {TimeSample} from './state.js'
+import type {StreamContext} from './stream-context.js'
 import {fetchWithXhr} from './xhr.js'
 
 /** The message of the error `buffered`. React Native's own `fetch` returns a response only when it is complete. */
@@ -46,7 +46,7 @@ export interface Connection {
  * its URL.
  */
 export function connect(
-  context: Context,
+  context: StreamContext,
   url: string,
   path: string,
   token: string | undefined,
@@ -82,7 +82,7 @@ export function connect(
     checkIdle()
     try {
       // A custom `fetch` may ignore the signal.
-      await withRoomForStream(context.states, (init) => abortable(signal, open(init)))
+      await withRoomForStream(context.states.warn, (init) => abortable(signal, open(init)))
     } catch (caught) {
       let error: ReplError
       if (isSilent) error = await diagnoseSilence()

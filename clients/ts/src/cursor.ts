@@ -1,5 +1,3 @@
-import type {Gap} from './message.js'
-
 /**
  * A position in the cluster's global message order. A cursor is opaque: store it or pass it back unchanged. You can use
  * it to resume any set of topics on any node.
@@ -63,9 +61,4 @@ export function oldestOf(cursors: readonly (Cursor | undefined)[]): Cursor | und
     if (cursor && (!oldest || isAfter(oldest, cursor))) oldest = cursor
   }
   return oldest
-}
-
-/** Whether the cluster has gone back within its epoch, as with a restored volume. New messages then reuse cursors. */
-export function isRollback({reason, requested, firstAvailable}: Gap): boolean {
-  return reason === 'epoch' && isSameEpoch(requested, firstAvailable)
 }

@@ -1,8 +1,9 @@
-import {isAfter, isNewer, isRollback, isSameEpoch, type Cursor} from './cursor.js'
+import {runCallback} from './callbacks.js'
+import {isAfter, isNewer, isSameEpoch, type Cursor} from './cursor.js'
 import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
 import {DETAILED_GAP_TOPICS_MAX, GAP_TOPICS_MAX} from './limits.js'
-import type {Gap, Message} from './message.js'
+import {isRollback, type Gap, type Message} from './message.js'
 import {createPositions, type Positions} from './positions.js'
 import {
   createPresenceSnapshots,
@@ -13,7 +14,7 @@ import {
 import {createRoutes} from './routes.js'
 import {covers, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
-import {runCallback, type Subscriber} from './subscriber.js'
+import type {Subscriber} from './subscriber.js'
 
 /**
  * Passes the events of one stream to its subscribers. To stay fast with many subscribers, it handles only those of the

@@ -5,9 +5,11 @@ import {parse} from './dispatcher.js'
 import {RefusedError} from './error.js'
 import type {send} from './http.js'
 import type {Gap, Message} from './message.js'
-import {topicPath} from './publish.js'
+import type {RequestOptions} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
-import type {AnyClient, RequestOptions} from './topics.js'
+import type {StreamContext} from './stream-context.js'
+import {topicPath} from './topic-path.js'
+import type {AnyClient} from './topics.js'
 
 /** Returns the gap that a subscription to `topic` would get if it resumed from `after`. */
 export async function probeGap(
@@ -38,7 +40,8 @@ export async function probeGap(
 const readUntilGap: typeof send = async (context, url, token, {path, signal}) => {
   let gap: unknown
   let isDecided = false
-  const connection = connect(context, url, path, token, {
+  // Every client passes its whole context.
+  const connection = connect(context as StreamContext, url, path, token, {
     event({type, data}) {
       const isMessage = !type.startsWith('repl.')
       if (isDecided || !(isMessage || type === 'repl.gap' || type === 'repl.poll')) return

@@ -1,9 +1,9 @@
 // Decides which gaps make a `for await` loop throw, if the application doesn't handle gaps itself.
 import {ReplError} from './error.js'
 import type {Gap, Topic} from './message.js'
-import {topicPath} from './publish.js'
+import type {Requester, RequestOptions} from './request.js'
 import {fieldsOf, type StartPosition} from './selection.js'
-import type {AnyClient, RequestOptions} from './topics.js'
+import {topicPath} from './topic-path.js'
 
 /** What to do about missed messages. */
 export interface GapOptions {
@@ -29,7 +29,7 @@ export function isTrimmedStart({reason, topics}: Gap, from: StartPosition, begun
 
 /** Whether the broker confirms that these topics keep no messages, so that their readers have to expect gaps. */
 export async function keepNothing(
-  client: AnyClient,
+  client: Requester,
   topics: readonly string[],
   options: RequestOptions,
 ): Promise<boolean> {

@@ -1,4 +1,5 @@
 // The stream that a client's subscriptions with `latest` share: see "The latest values" in docs/reference/protocol.md.
+import {report, runCallback} from './callbacks.js'
 import {connect, type Connection, type ConnectionSink} from './connection.js'
 import {withoutValues, type Cursor} from './cursor.js'
 import {parse} from './dispatcher.js'
@@ -12,8 +13,7 @@ import {covers, namesOf, selects, streamPath, union} from './selection.js'
 import {sleep} from './signal.js'
 import type {ConnectionState} from './state.js'
 import type {MoveEvent} from './stream.js'
-import type {createStreams} from './streams.js'
-import {report, runCallback, type Subscriber} from './subscriber.js'
+import type {CreateStreams, Subscriber} from './subscriber.js'
 
 /**
  * Any change, such as a new subscriber or token, closes the connection, and the next one continues with the newest values.
@@ -21,7 +21,7 @@ import {report, runCallback, type Subscriber} from './subscriber.js'
  * A node can't see what waits in a proxy's buffers. So when values arrive late, the client polls for the changes instead,
  * which keeps at most one value of each topic in transit. It streams again once a poll is quick.
  */
-export const createLatestStream: typeof createStreams = (context, onChange, onRefusal) => {
+export const createLatestStream: CreateStreams = (context, onChange, onRefusal) => {
   const {clock, tokens, backoffMs} = context
   const subscribers = new Set<Subscriber>()
   /** The subscribers that the last request was made for. */

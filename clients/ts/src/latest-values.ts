@@ -1,9 +1,10 @@
+import {runCallback} from './callbacks.js'
 import type {Clock} from './clock.js'
 import {isNewer, type Place} from './cursor.js'
 import {createLatestStream} from './latest-stream.js'
 import {LATE_MS} from './limits.js'
 import type {Gap, Message} from './message.js'
-import {runCallback, type Subscriber} from './subscriber.js'
+import type {Subscriber} from './subscriber.js'
 
 /** The newest message of each topic that an application has been given. */
 export type KnownValues = Map<string, Place>

@@ -193,6 +193,12 @@ export const BACKOFF_SKIPS_MAX = 2
 
 // Publishing
 
+/**
+ * How long a publish is retried by default. The broker remembers idempotency keys for ten minutes; retrying for longer
+ * could store a message twice.
+ */
+export const PUBLISH_RETRY_TIMEOUT_MS = 9 * 60_000
+
 /** The maximum size of a batch. The limit is lowered after a timeout. */
 export const BATCH_CHARS_MAX = 200_000
 

@@ -1,4 +1,4 @@
-import type {Cursor} from './cursor.js'
+import {isSameEpoch, type Cursor} from './cursor.js'
 
 /** A stored message. */
 export interface Message<T = unknown, Topic extends string = string> {
@@ -43,6 +43,11 @@ export interface Gap {
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
   /** The topics affected, at most 100. The list is empty if any topic may be affected. */
   readonly topics: readonly string[]
+}
+
+/** Whether the cluster has gone back within its epoch, as with a restored volume. New messages then reuse cursors. */
+export function isRollback({reason, requested, firstAvailable}: Gap): boolean {
+  return reason === 'epoch' && isSameEpoch(requested, firstAvailable)
 }
 
 /** How much a topic keeps. The limit that is reached first applies. */

@@ -1,4 +1,3 @@
-import type {Request} from './http.js'
 import type {TokenReason} from './token.js'
 
 /** What the client asks its `tokenFor` function for. The names come from the page, so a backend must check each. */
@@ -61,14 +60,4 @@ export function createNeeds(tokenFor: (request: TokenRequest) => string | Promis
 
 export function readTopicsOf({topics = [], presence = []}: Need): string[] {
   return [...topics, ...presence]
-}
-
-/**
- * @internal The topics that a request reads or publishes to. The client never asks for the permission to manage one.
- */
-export function needOf({method = 'GET', path, topics = []}: Request): Need {
-  const encoded = /^\/topics\/([^/?]+)/.exec(path)?.[1]
-  const names = encoded ? [decodeURIComponent(encoded)] : topics
-  if (method === 'GET') return {topics: names}
-  return method === 'POST' ? {publish: names} : {}
 }

@@ -1,11 +1,11 @@
 // Falls back to long polling behind a proxy that passes on only complete responses: see docs/reference/protocol.md.
 import {connect, type Connection, type ConnectionSink} from './connection.js'
-import type {Context} from './context.js'
 import {parse} from './dispatcher.js'
 import type {UnavailableError} from './error.js'
 import {send} from './http.js'
 import {BLOCKED_MS, CHECK_MS, KEEP_ALIVE_OVERDUE, LATE_MS} from './limits.js'
 import {onAbort} from './signal.js'
+import type {StreamContext} from './stream-context.js'
 
 /**
  * Like {@link connect}, but uses a series of long polls if the client is in polling mode. While polling, or if events
@@ -14,7 +14,7 @@ import {onAbort} from './signal.js'
  * @param signal Aborts the test for a buffering proxy, which may outlast the connection.
  */
 export function streamOrPoll(
-  context: Context,
+  context: StreamContext,
   url: string,
   path: string,
   token: string | undefined,
@@ -106,7 +106,7 @@ export function streamOrPoll(
  * certain.
  */
 async function checkBuffering(
-  context: Context,
+  context: StreamContext,
   url: string,
   token: string | undefined,
   signal: AbortSignal,

@@ -1,7 +1,7 @@
+import {runCallback} from './callbacks.js'
 import {isSameEpoch} from './cursor.js'
 import {checkOptions} from './known-options.js'
 import {subscribe, type SubscribeOptions, type Subscription, type SubscriptionContext} from './subscription.js'
-import {runCallback} from './subscriber.js'
 import type {Member, PresenceSnapshot, UserStatus} from './presence-snapshot.js'
 
 /** Options for watching the members of a topic. */

@@ -1,12 +1,6 @@
 import {toJson} from './json.js'
 import {checkOptions} from './known-options.js'
 
-/**
- * How long a publish is retried by default. The broker remembers idempotency keys for ten minutes; retrying for longer
- * could store a message twice.
- */
-export const PUBLISH_RETRY_TIMEOUT_MS = 9 * 60_000
-
 /** The largest `--message-bytes-max`. */
 export const MESSAGE_BYTES_MAX = 1_048_576
 
@@ -52,10 +46,6 @@ export function checkPublishOptions(value: unknown, options: PublishOptions): vo
     if (typeof value === 'string') (error as Error).message += ' (To name an event, use publish(topic, data, {type}).)'
     throw error
   }
-}
-
-export function topicPath(topic: string): string {
-  return `/topics/${encodeURIComponent(topic)}`
 }
 
 /** The JSON body of a publish. `undefined` is not JSON: as a value it becomes `null`, elsewhere it is left out. */

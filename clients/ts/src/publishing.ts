@@ -1,15 +1,23 @@
 import {stopwatch} from './clock.js'
-import type {Context} from './context.js'
 import {UnavailableError} from './error.js'
 import type {ApiResponse} from './http.js'
-import {LATEST_BACKOFF_MS_MAX, LATEST_RETRY_TIMEOUT_MS} from './limits.js'
+import {LATEST_BACKOFF_MS_MAX, LATEST_RETRY_TIMEOUT_MS, PUBLISH_RETRY_TIMEOUT_MS} from './limits.js'
 import type {Acknowledgement} from './message.js'
-import {checkPublishOptions, messageJson, PUBLISH_RETRY_TIMEOUT_MS, topicPath, type PublishOptions} from './publish.js'
-import {createEndGuard, createQueue, type Batch, type Line, type Outgoing, type Queue} from './queue.js'
+import {checkPublishOptions, messageJson, type PublishOptions} from './publish.js'
+import {
+  createEndGuard,
+  createQueue,
+  type Batch,
+  type Line,
+  type Outgoing,
+  type PublishContext,
+  type Queue,
+} from './queue.js'
 import {messageKey} from './random.js'
 import {request, userChanged, type Attempts} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
+import {topicPath} from './topic-path.js'
 import {turnTimeout} from './turns.js'
 
 /** A call of `publish`. */
@@ -41,7 +49,7 @@ interface Destination {
  * each has its own result, signal and retry timeout.
  */
 export function createPublish(
-  context: Context,
+  context: PublishContext,
   check: (topic: string, value: unknown) => unknown,
 ): (topic: string, value: unknown, options?: PublishOptions) => Promise<Acknowledgement> {
   const {clock, tokens, takeTurn} = context
@@ -134,7 +142,7 @@ function replaceOlder(latest: Set<Publish & Line>, line: Publish & Line): void {
 }
 
 /** Sends a batch with retries. Each attempt leaves out the messages that were aborted, replaced or have timed out. */
-async function post(context: Context, destination: Destination, batch: Batch<Publish>): Promise<ApiResponse> {
+async function post(context: PublishContext, destination: Destination, batch: Batch<Publish>): Promise<ApiResponse> {
   const {topic, queue} = destination
   const {open} = batch
   const attempts: Attempts = {

@@ -1,4 +1,3 @@
-import type {Context} from './context.js'
 import type {UnavailableError} from './error.js'
 import {
   EXPIRY_DOUBLINGS_MAX,
@@ -10,18 +9,8 @@ import {
   USELESS_PER_REQUEST_MAX,
 } from './limits.js'
 import {forbiddenName, isAboutToken} from './policy.js'
+import type {RequestContext, UselessRenewal} from './request-context.js'
 import {sleep} from './signal.js'
-
-/**
- * A token that was fetched after a rejection, and whose request has not succeeded yet. It counts against the limits on
- * token fetches at once, so that aborted requests count too. `group` is the request's method, `stream` or
- * `invalid-token`.
- */
-export interface UselessRenewal {
-  readonly group: string
-  readonly key: string | undefined
-  readonly endsAt: number
-}
 
 export interface RenewalOptions {
   /** The request's method. Streams have none. */
@@ -60,7 +49,7 @@ export interface Renewal {
 }
 
 export function createRenewal(
-  {tokens, needs, clock, renewals, backoffMs}: Context,
+  {tokens, needs, clock, renewals, backoffMs}: RequestContext,
   {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
   const {generation} = tokens

@@ -1,13 +1,27 @@
+import type {Need} from './needs.js'
+import type {RequestContext} from './request-context.js'
 import {retry} from './retry.js'
 import {stopwatch} from './clock.js'
-import type {Context} from './context.js'
 import {ReplError, type UnavailableError} from './error.js'
 import {send, type ApiResponse, type Request} from './http.js'
-import {UPLOAD_CHARS_PER_MS, WAKEUP_TIMEOUT_MS} from './limits.js'
-import {needOf} from './needs.js'
-import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
+import {PUBLISH_RETRY_TIMEOUT_MS, UPLOAD_CHARS_PER_MS, WAKEUP_TIMEOUT_MS} from './limits.js'
 import {abortable, forwardAbort, onAbort, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
+
+/** Options of a request. */
+export interface RequestOptions {
+  /** Aborts the request. It may have taken effect anyway. */
+  readonly signal?: AbortSignal
+  /** The retry timeout, in milliseconds. Default 30,000. */
+  readonly patienceMs?: number
+}
+
+export const REQUEST_OPTION_NAMES = ['signal', 'patienceMs'] as const
+
+/** What sends requests: a client, or an application's wrapper of one. */
+export interface Requester {
+  request(request: Request): Promise<ApiResponse>
+}
 
 /** Lets a request change between its attempts. */
 export interface Attempts {
@@ -23,7 +37,7 @@ export interface Attempts {
 }
 
 /**
- * Sends a request to one node after another, until one responds or the retry timeout expires.
+ * @internal Sends a request to one node after another, until one responds or the retry timeout expires.
  *
  * @throws {RefusedError} Retrying can't help.
  * @throws {UnavailableError} No node responded in time. The request may have taken effect anyway.
@@ -32,7 +46,7 @@ export interface Attempts {
  * @throws The signal's abort reason.
  */
 export function request(
-  context: Context,
+  context: RequestContext,
   {
     patienceMs: retryTimeoutMs = 30_000,
     shrink,
@@ -195,4 +209,12 @@ export function request(
 
 export function userChanged(): ReplError {
   return new ReplError('user-changed', 'the request was made by the previous user')
+}
+
+/** The topics that a request reads or publishes to. The client never asks for the permission to manage one. */
+function needOf({method = 'GET', path, topics = []}: Request): Need {
+  const encoded = /^\/topics\/([^/?]+)/.exec(path)?.[1]
+  const names = encoded ? [decodeURIComponent(encoded)] : topics
+  if (method === 'GET') return {topics: names}
+  return method === 'POST' ? {publish: names} : {}
 }

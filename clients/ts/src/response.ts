@@ -11,12 +11,12 @@ import {memberText} from './member-text.js'
 import type {Message} from './message.js'
 import type {StreamEvent} from './parser.js'
 import {createJoiner, partOf} from './parts.js'
-import {topicPath} from './publish.js'
 import {isRunError, WRITER_FAILED} from './progress.js'
 import {request} from './request.js'
 import {retry} from './retry.js'
 import {abortable, sleep} from './signal.js'
 import {INTERRUPTED} from './sse.js'
+import {topicPath} from './topic-path.js'
 
 /** The connection is paused when the response's body has this many unread bytes. */
 const UNREAD_BYTES_MAX = 64 * 1024

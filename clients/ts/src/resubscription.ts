@@ -1,7 +1,8 @@
+import {runCallback} from './callbacks.js'
 import {createRoutes} from './routes.js'
 import {covers, isEmpty} from './selection.js'
 import type {StateStore} from './state.js'
-import {runCallback, type Subscriber} from './subscriber.js'
+import type {Subscriber} from './subscriber.js'
 import type {Transport} from './transport.js'
 
 let isInHook = false

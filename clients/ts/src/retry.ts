@@ -1,4 +1,3 @@
-import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
 import {send, unavailable, type Failure} from './http.js'
 import type {Cluster} from './message.js'
@@ -6,6 +5,7 @@ import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
 import {decide, isAboutToken, isExpiry, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
+import type {RequestContext} from './request-context.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
 /** What is known about the cause of the last failure, mostly from a test request (probe) to the same address. */
@@ -42,7 +42,7 @@ export interface Operation<T> extends RenewalOptions {
  * @throws {UnavailableError} Retrying doesn't help, and a browser hides why.
  * @throws What `pause` throws, or the signal's reason.
  */
-export async function retry<T>(context: Context, operation: Operation<T>): Promise<T> {
+export async function retry<T>(context: RequestContext, operation: Operation<T>): Promise<T> {
   const {nodes, tokens, states, clock, backoffMs, timeoutMs, wakeups} = context
   const {attempt, pause, nextNodes, kind, signal} = operation
   const isRequest = !!kind
@@ -197,7 +197,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
 }
 
 /** Learns the cluster's nodes from one of them. */
-async function discoverNodes(context: Context, url: string, token: string | undefined): Promise<void> {
+async function discoverNodes(context: RequestContext, url: string, token: string | undefined): Promise<void> {
   try {
     const {body} = await send(context, url, token, {path: '/cluster', expects: 'nodes', signal: context.closing.signal})
     context.nodes.learn(body as Cluster)
@@ -207,7 +207,7 @@ async function discoverNodes(context: Context, url: string, token: string | unde
 }
 
 /** Checks whether a failed node is back, so that no request of the application has to risk a timeout there. */
-async function checkNode(context: Context, node: Node, token: string | undefined): Promise<void> {
+async function checkNode(context: RequestContext, node: Node, token: string | undefined): Promise<void> {
   const request = {path: '/readyz', expects: 'status', signal: context.closing.signal}
   const response = await send(context, node.url, token, request).catch(() => false)
   context.nodes.checked(node, !!response)

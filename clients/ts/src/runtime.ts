@@ -1,5 +1,4 @@
 import {UnavailableError} from './error.js'
-import type {StateStore} from './state.js'
 
 export {avoidOldConnections, withLiveConnections} from './dead-connections.js'
 export {isPlainData} from './plain-data.js'
@@ -33,12 +32,15 @@ let client: {close(): void} | undefined
  *
  * @throws {UnavailableError} The runtime allows no more concurrent requests.
  */
-export async function withRoomForStream(states: StateStore, run: (init?: object) => Promise<void>): Promise<void> {
+export async function withRoomForStream(
+  warn: (text: string) => void,
+  run: (init?: object) => Promise<void>,
+): Promise<void> {
   const {Bun, Deno} = globalThis as Runtimes
   const max = Number(Bun?.env['BUN_CONFIG_MAX_HTTP_REQUESTS']) || BUN_REQUESTS_MAX
   if (Bun && streams >= Math.max(max - BUN_REQUESTS_SPARE, 1)) {
     const text = `Bun runs ${max} requests at once, so further streams wait: raise BUN_CONFIG_MAX_HTTP_REQUESTS`
-    states.warn(text)
+    warn(text)
     throw new UnavailableError('no-way', text)
   }
 

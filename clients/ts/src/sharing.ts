@@ -3,25 +3,17 @@
 // Only a batch's first attempt is shared. Whatever that doesn't store goes to its topic's own route, with the same
 // keys. Retries, tokens and errors are therefore the same as without sharing, and no topic waits for another's retries.
 import {stopwatch} from './clock.js'
-import type {Context} from './context.js'
 import {ReplError, UnavailableError} from './error.js'
 import {foreign, send, statusError, type Origin, type Request} from './http.js'
 import {BATCH_CHARS_MAX, SHARING_PAUSE_MS_MAX, SHARING_PAUSE_MS_MIN} from './limits.js'
 import type {Acknowledgement} from './message.js'
 import {isAboutToken} from './policy.js'
 import {BATCH_LINES_MAX} from './publish.js'
-import {withKey, type Line, type Outgoing, type QueueControl, type QueueOptions} from './queue.js'
+import {withKey, type Resend, type SendShared} from './queue.js'
+import type {RequestContext} from './request-context.js'
 import {request, type Attempts} from './request.js'
 import {onAbort} from './signal.js'
 import {userOf} from './token.js'
-
-/** Sends a queue's batch, first in a request that it may share with other topics, until each message has its result. */
-export type SendShared = <Entry extends Outgoing>(
-  context: Context,
-  batch: readonly (Entry & Line)[],
-  options: QueueOptions<Entry>,
-  queue: QueueControl<Entry>,
-) => Promise<void>
 
 /** A topic's batch, which becomes one line of a shared request. */
 interface Offer {
@@ -34,9 +26,6 @@ interface Offer {
   /** Receives the acknowledgements, or how to continue on the topic's route. Only the first call counts. */
   settle(outcome: Acknowledgement[] | Resend): void
 }
-
-/** What a request to a topic's route has to know about an earlier attempt. It is empty if there was none. */
-export type Resend = Pick<Request, 'origin' | 'sender' | 'failure' | 'send'>
 
 /** A client's state of sharing. */
 interface Sharing {
@@ -106,7 +95,7 @@ export function createSharing(): SendShared {
  * Queues a batch until the end of the tick. Returns a function that says that nobody waits for its result any more. The
  * batch is settled only with its request, or the topic's next batch could overtake it.
  */
-function share(context: Context, sharing: Sharing, offer: Offer): () => void {
+function share(context: RequestContext, sharing: Sharing, offer: Offer): () => void {
   const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
   const hasRoom = (group: Group): boolean =>
     group.messages + offer.messages.length <= BATCH_LINES_MAX && group.chars + chars <= BATCH_CHARS_MAX
@@ -121,7 +110,7 @@ function share(context: Context, sharing: Sharing, offer: Offer): () => void {
   }
 }
 
-function openGroup(context: Context, sharing: Sharing): Group {
+function openGroup(context: RequestContext, sharing: Sharing): Group {
   const group: Group = {offers: [], withdrawn: 0, messages: 0, chars: 0}
 
   // This avoids `queueMicrotask`, which an application's tests may have replaced with a fake timer.
@@ -136,7 +125,7 @@ function openGroup(context: Context, sharing: Sharing): Group {
 }
 
 /** Makes one attempt, and settles each batch. */
-async function post(context: Context, sharing: Sharing, group: Group): Promise<void> {
+async function post(context: RequestContext, sharing: Sharing, group: Group): Promise<void> {
   const {clock, states, needs} = context
   const attempt: Attempt = {ageMs: stopwatch(clock)}
   const need = {publish: group.offers.map(({topic}) => topic)}
@@ -186,7 +175,7 @@ async function post(context: Context, sharing: Sharing, group: Group): Promise<v
 
 /** Sends a shared request without retries, and records that in `attempt`. */
 async function sendOnce(
-  context: Context,
+  context: RequestContext,
   group: Group,
   attempt: Attempt,
   content: Attempts['content'],
@@ -245,7 +234,7 @@ function isBusyBroker({code, response}: UnavailableError): boolean {
   return code === 'busy' && !!response?.isBroker
 }
 
-function pause({clock}: Context, sharing: Sharing): void {
+function pause({clock}: RequestContext, sharing: Sharing): void {
   const now = clock.now()
   if (now < sharing.pausedUntil) return
   sharing.pausedUntil = now + Math.min(SHARING_PAUSE_MS_MIN * 2 ** sharing.pauses++, SHARING_PAUSE_MS_MAX)

@@ -1,8 +1,7 @@
 // Makes a subscription start at the call of `subscribe`, however long its stream takes to open. The stream begins a
 // little earlier, and the client skips what is older than the call in cluster time: see docs/reference/protocol.md.
 import {stopwatch} from './clock.js'
-import type {Context} from './context.js'
-import {isNewer, type Place} from './cursor.js'
+import {isNewer} from './cursor.js'
 import {
   CONNECTIONS_MAX,
   DRIFT_MAX,
@@ -14,72 +13,20 @@ import {
 } from './limits.js'
 import type {Message} from './message.js'
 import {fieldsOf, type StartPosition} from './selection.js'
-import type {Subscriber} from './subscriber.js'
-
-/** One reading of the cluster's clock. */
-export interface TimeSample {
-  /** The header `Repl-Time`, in milliseconds since 1970. It is 0 if a gateway hides the header. */
-  readonly time: number
-  /** When the response arrived, on the monotonic clock. */
-  readonly receivedAt: number
-  readonly roundTripMs: number
-}
-
-/** When a subscription starts. A subscriber keeps this for as long as its stream may still send older messages. */
-export interface Start {
-  /**
-   * How the stream's beginning relates to the call of `subscribe`:
-   * - `early`: the stream begins some time before the call.
-   * - `exact`: it begins at the call.
-   * - `joined`: it was already live with these topics at the call.
-   * - `tail`: it begins with the last messages of each topic.
-   * - `since`: it begins at or before a fixed `time`, which the application has chosen, or from which a tail continues.
-   */
-  kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
-  /**
-   * For the kind `since`: whether the stream begins before `time`, because it is shared with a subscriber that starts
-   * earlier. A gap on that stream may then be too old to concern this subscriber.
-   */
-  beginsEarlier?: boolean
-  /**
-   * For the kind `since`: `time` rounded down, so that subscribers with nearly the same time can share a stream. A
-   * stream that begins between the two times doesn't count as beginning earlier.
-   */
-  roundedTime?: number
-  /** When `subscribe` was called, on the monotonic clock. */
-  readonly calledAt: number
-  ageMs(): number
-  /**
-   * Whether `subscribe` was called in an earlier tick or in another tab. An open stream may have delivered messages
-   * since then, which the subscriber would miss if it joined that stream.
-   */
-  isLate?: boolean
-  /**
-   * The newest message that the client had published or received when `subscribe` was called. Messages up to this one
-   * predate the subscription, even if their timestamp is after `time`.
-   */
-  readonly newest: Place | undefined
-  /** How many of the client's publish requests had been acknowledged when `subscribe` was called. */
-  readonly publishes: number
-  /** A lower bound for the cluster time at which the subscription starts, or 0 while it is unknown. */
-  time: number
-  /**
-   * A first estimate of `time`, extrapolated with the monotonic clock from an earlier stream's response. It errs on the
-   * early side, and is 0 if there was no such response.
-   */
-  readonly estimate: number
-  /** How much history from before the call the next request asks for, as long as `time` is unknown. */
-  marginMs: number
-  /** How many connections have been opened for this start. */
-  connections: number
-}
+import type {TimeSample} from './state.js'
+import type {StreamContext} from './stream-context.js'
+import type {Start, Subscriber} from './subscriber.js'
 
 /**
  * Records when a subscription starts. Returns `undefined` if no time is needed, as when it resumes from a cursor.
  *
  * @param delayMs How long ago the call was, if it was in another tab.
  */
-export function createStart({clock, states}: Context, {from, selection}: Subscriber, delayMs = 0): Start | undefined {
+export function createStart(
+  {clock, states}: StreamContext,
+  {from, selection}: Subscriber,
+  delayMs = 0,
+): Start | undefined {
   const {last, isWindow, since} = fieldsOf(from)
   const isTail = last !== undefined && !isWindow
   const dependsOnTime = from === 'now' || isTail || since
@@ -127,7 +74,7 @@ export function positionOf({time, ageMs, marginMs}: Start): StartPosition {
  * @param requested The start whose {@link positionOf} was requested, if any.
  */
 export function locateStarts(
-  {clock, states}: Context,
+  {clock, states}: StreamContext,
   subscribers: Iterable<Subscriber>,
   {time, receivedAt, roundTripMs}: TimeSample,
   requested: Start | undefined,

@@ -1,5 +1,4 @@
 import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
-import type {Context} from './context.js'
 import {isAfter, isSameEpoch} from './cursor.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
@@ -10,36 +9,14 @@ import {startKey} from './selection.js'
 import {isFarAhead, rewind} from './start.js'
 import type {ConnectionState} from './state.js'
 import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
-import type {Subscriber} from './subscriber.js'
-import type {TokenChange} from './token.js'
-
-/** The streams that some subscribers share. */
-export interface Streams {
-  add(subscriber: Subscriber): void
-  remove(subscriber: Subscriber): void
-  /** Moves every stream to the current token. */
-  replace(change: TokenChange): void
-  /** Resolves when no stream uses an outdated token, or with an error if the broker refuses the new one. */
-  renewed(): Promise<RefusedError | undefined>
-  /** Ends all waits. Replaces the connections that have missed a heartbeat or, with `mayBeDead`, all of them. */
-  wake(mayBeDead: boolean): void
-  /** Closes the streams that are open. Subscribers may be added afterwards. */
-  close(): void
-}
+import type {CreateStreams, Subscriber} from './subscriber.js'
 
 /**
  * There is usually one stream. When the subscriptions change, a replacement is opened, and takes over with its
  * first event; until then the current stream continues. A subscription that starts in the past gets a stream of its
  * own, so that the others don't receive the history again, and joins them once it is up to date.
- *
- * @param onChange Gets the states of the streams.
- * @param onRefusal Gets the subscribers that have lost their stream for good, and whether no other has one.
  */
-export function createStreams(
-  context: Context,
-  onChange: (before: readonly ConnectionState[], now: readonly ConnectionState[]) => void,
-  onRefusal: (lost: readonly Subscriber[], error: RefusedError, isLast: boolean) => void,
-): Streams {
+export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
   const {clock} = context
   const streams = new Set<Stream>()
   /** The stream that is being opened to replace one or more of `streams`. */

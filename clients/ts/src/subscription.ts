@@ -1,12 +1,14 @@
+import {report, runCallback} from './callbacks.js'
 import type {Clock} from './clock.js'
-import {cursorBefore, isRollback, type Cursor} from './cursor.js'
+import {cursorBefore, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
 import {gapError, isTrimmedStart, keepNothing, type GapOptions} from './gaps.js'
 import {checkOptions} from './known-options.js'
 import type {Latest} from './latest-values.js'
 import {UNREAD_MAX} from './limits.js'
+import type {Requester} from './request.js'
 import type {Transport} from './transport.js'
-import type {Gap, Message} from './message.js'
+import {isRollback, type Gap, type Message} from './message.js'
 import type {Needs} from './needs.js'
 import {createJoiner} from './parts.js'
 import {check} from './schema.js'
@@ -14,9 +16,8 @@ import {checkStartOptions, fieldsOf, streamPath, type Selection, type StartPosit
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import {onAbort} from './signal.js'
 import type {StateStore} from './state.js'
-import {cursorOf, runCallback, report, type Subscriber} from './subscriber.js'
+import {cursorOf, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
-import type {AnyClient} from './topics.js'
 
 /**
  * What to subscribe to: one topic, several topics, or patterns of topic names. In a pattern, `*` matches one level of a
@@ -74,7 +75,7 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 }
 
 /** What all subscriptions of a client share. */
-export interface SubscriptionContext extends AnyClient {
+export interface SubscriptionContext extends Requester {
   readonly transport: Pick<Transport, 'add' | 'remove'>
   readonly states: StateStore
   readonly clock: Clock

@@ -3,17 +3,8 @@ import {RefusedError} from './error.js'
 import {toJson} from './json.js'
 import {checkOptions} from './known-options.js'
 import type {Retention, Topic} from './message.js'
-import {topicPath} from './publish.js'
-
-/** Options of a request. */
-export interface RequestOptions {
-  /** Aborts the request. It may have taken effect anyway. */
-  readonly signal?: AbortSignal
-  /** The retry timeout, in milliseconds. Default 30,000. */
-  readonly patienceMs?: number
-}
-
-export const REQUEST_OPTION_NAMES = ['signal', 'patienceMs'] as const
+import {REQUEST_OPTION_NAMES, type RequestOptions} from './request.js'
+import {topicPath} from './topic-path.js'
 
 /** Settings of a topic other than retention. */
 export interface TopicSettings {

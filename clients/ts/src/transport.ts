@@ -1,10 +1,11 @@
-import type {Context} from './context.js'
+import {runCallback} from './callbacks.js'
 import type {RefusedError, ReplError} from './error.js'
 import {isEmpty} from './selection.js'
 import {createStart} from './start.js'
 import type {ConnectionState} from './state.js'
-import {createStreams, type Streams} from './streams.js'
-import {runCallback, type Subscriber} from './subscriber.js'
+import type {StreamContext} from './stream-context.js'
+import {createStreams} from './streams.js'
+import type {CreateStreams, Streams, Subscriber} from './subscriber.js'
 import type {WakeupReason} from './wakeup.js'
 
 /** Source of events for a client's subscriptions: its own streams, or a stream shared between tabs. */
@@ -32,7 +33,7 @@ const LIVE_UNLESS_OFFLINE: readonly ConnectionState['kind'][] = ['offline', 'liv
  * Creates the transport of a client that opens its own streams. With `isSeparate`, each subscriber has its own stream.
  * There may then be thousands, so handling one stream's change must not loop over the others.
  */
-export function createTransport(context: Context, isSeparate?: boolean): Transport {
+export function createTransport(context: StreamContext, isSeparate?: boolean): Transport {
   const {tokens, states, wakeups} = context
   const subscribers = new Map<Subscriber, Streams>()
   const order = isSeparate ? LIVE_UNLESS_OFFLINE : WORST_FIRST
@@ -70,7 +71,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
   }
 
   /** The streams that subscribers share, by the function that has created them. */
-  const shared = new Map<typeof createStreams, Streams>()
+  const shared = new Map<CreateStreams, Streams>()
 
   const streamsFor = (subscriber: Subscriber): Streams => {
     const create = subscriber.createOwnStreams ?? createStreams

@@ -1,8 +1,9 @@
 import {RefusedError} from '../error.js'
 import {checkOptions} from '../known-options.js'
 import type {Member} from '../presence-snapshot.js'
-import {topicPath} from '../publish.js'
-import {REQUEST_OPTION_NAMES, send, type AnyClient, type RequestOptions} from '../topics.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
+import {topicPath} from '../topic-path.js'
+import {send, type AnyClient} from '../topics.js'
 import {idText, type Id} from './topic-name.js'
 
 /** The largest page that the broker gives. */

@@ -1,15 +1,7 @@
 import {checkOptions} from '../known-options.js'
 import type {Retention} from '../message.js'
-import {
-  checkRetention,
-  ignore,
-  REQUEST_OPTION_NAMES,
-  send,
-  SETTING_NAMES,
-  type AnyClient,
-  type RequestOptions,
-  type TopicSettings,
-} from '../topics.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
+import {checkRetention, ignore, send, SETTING_NAMES, type AnyClient, type TopicSettings} from '../topics.js'
 
 /** The settings that new topics get. Omitted settings use the nodes' defaults. */
 export interface PolicySettings extends TopicSettings {

@@ -1,5 +1,6 @@
 import {checkOptions} from '../known-options.js'
-import {ignore, REQUEST_OPTION_NAMES, send, type AnyClient, type RequestOptions} from '../topics.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
+import {ignore, send, type AnyClient} from '../topics.js'
 import {idText, type Id} from './topic-name.js'
 
 /**
