@@ -49,7 +49,7 @@ pub(crate) enum ClaimError {
 }
 
 impl ClaimError {
-    /// The error in one word, for metrics.
+    /// The error in one word, for metrics and the problem's `reason`.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::NoExpiry => "no_expiry",

@@ -72,7 +72,7 @@ impl HubTokenError {
         if let Self::Expired { at } | Self::TooOld { since: at } = self { Some(*at) } else { None }
     }
 
-    /// The error in one word, for metrics.
+    /// The error in one word, for metrics and the problem's `reason`.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Token(error) => error.reason(),

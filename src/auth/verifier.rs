@@ -95,7 +95,7 @@ impl TokenError {
         !matches!(self, Self::Claim(_) | Self::Mismatch { .. } | Self::Rejected(_))
     }
 
-    /// The error in one word, for metrics.
+    /// The error in one word, for metrics and the problem's `reason`.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::TooLarge | Self::TooManyPatterns(_) => "too_large",

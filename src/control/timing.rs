@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_timeouts_of_our_clients_let_them_reconnect_before_their_presence_expires() {
-        let typescript = |name| constant(include_str!("../../clients/ts/src/context.ts"), name) / 1_000;
+        let typescript = |name| constant(include_str!("../../clients/ts/src/client/context.ts"), name) / 1_000;
         let python_backoff =
             constant(include_str!("../../clients/python/src/repl_broker/_backoff.py"), "\nBACKOFF_MAX = ");
         let python_keep_alive =

@@ -95,7 +95,7 @@ catalogue! {
     /// Send `Authorization: Bearer …`. The TypeScript client gets the token from its `token` option.
     Unauthenticated: UNAUTHORIZED, "unauthenticated", "A token is required";
     /// The token is forged, expired, not valid yet, for another audience, or revoked.
-    /// Get a new token and try once more. To find out what is wrong with the token, read `detail` or run `repl token verify`.
+    /// Get a new token and try once more. `reason` names the cause for programs: `expired`, `revoked`, or another word such as `signature` or `audience`. To learn more, read `detail` or run `repl token verify`.
     InvalidToken: UNAUTHORIZED, "invalid-token", "Invalid token";
     /// The token is valid, but lacks the permission for this request.
     /// Get a token with this permission from your token issuer.

@@ -8,8 +8,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, COOKIE};
 use axum::http::request::Parts;
 
+use super::Problem;
 use super::request_kind::RequestKind;
-use super::{ErrorCode, Problem};
 
 /// The name of the cookie that holds the token for a native `EventSource`, which can't send headers. Because of the
 /// `__Secure-` prefix, browsers accept and send it only over TLS.
@@ -40,7 +40,7 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, Problem>
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
     match (tokens.next(), tokens.next()) {
         (token, None) => Ok(token),
-        (_, Some(_)) => Err(Problem::new(ErrorCode::InvalidToken, "Send one header `Authorization: Bearer …`.")),
+        (_, Some(_)) => Err(Problem::invalid_token("ambiguous", "Send one header `Authorization: Bearer …`.")),
     }
 }
 

@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 
 use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
-use super::{App, ErrorCode, Problem};
+use super::{App, Problem};
 use crate::auth::{Credential, Rights, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::{TicketId, Timestamp, TokenIdentity, TokenKey};
@@ -33,7 +33,7 @@ pub(super) async fn look_up_credential(
 ) -> Result<Arc<Credential>, Problem> {
     let refuse = |detail| {
         app.metrics.token_refused("ticket");
-        Problem::new(ErrorCode::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
+        Problem::invalid_token("ticket", format!("{detail}. `POST /tickets` creates a new one."))
     };
     let retry_later = || Problem::retry_later(RequestKind::of(parts));
 

@@ -161,7 +161,7 @@ impl Caller {
         let mut users = valid.iter().map(|credential| &credential.identity.subject).chain(&rejected_users);
         if users.any(|user| *user != newest.identity.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
-            return Err(Problem::new(ErrorCode::InvalidToken, detail));
+            return Err(Problem::invalid_token("ambiguous", detail));
         }
         RefusalAttribution::set(parts, newest.identity.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))

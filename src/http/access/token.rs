@@ -9,7 +9,7 @@ use crate::auth::{ClaimError, Credential, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::{Timestamp, TokenIdentity};
 use crate::http::refusal::RefusalAttribution;
-use crate::http::{App, ErrorCode, Problem};
+use crate::http::{App, Problem};
 use crate::state::Refusal;
 
 pub(super) fn verify_token(
@@ -97,8 +97,8 @@ impl TokenRejection {
         match self {
             Self::Token(error) => error.into(),
             Self::Revoked => Refusal::Revoked.into(),
-            Self::RevokedWithoutIat => Problem::new(
-                ErrorCode::InvalidToken,
+            Self::RevokedWithoutIat => Problem::invalid_token(
+                "revoked",
                 "The token's subject was revoked, and the token has no `iat` to show that it is newer. Sign tokens with `iat`, in seconds.",
             ),
         }

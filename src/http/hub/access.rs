@@ -93,7 +93,7 @@ impl HubContext {
         if let Some((_, token)) = query.find(|(name, _)| name == "authorization") {
             if !self.hub.policy.legacy_tokens {
                 let detail = "Send the token in a header or a cookie. In the URL it needs --mercure-legacy-tokens.";
-                return Err(Problem::new(ErrorCode::InvalidToken, detail));
+                return Err(Problem::invalid_token("in_url", detail));
             }
             return accept(verify(&token), false);
         }

@@ -148,7 +148,7 @@ impl From<Refusal> for Problem {
             // This is a generic fallback: the handler of `POST /messages` builds its own error, with the rejected line
             // and the cause.
             Refusal::Item(_) => Self::new(ErrorCode::InvalidBody, "Nothing was stored: a line was refused."),
-            Refusal::Revoked => Self::new(ErrorCode::InvalidToken, "The token was revoked."),
+            Refusal::Revoked => Self::invalid_token("revoked", "The token was revoked."),
             Refusal::KeyReused { .. } => Self::new(
                 ErrorCode::KeyReused,
                 "Use a new key for a new message. A retry has to send exactly the same message.",
@@ -193,13 +193,14 @@ impl From<HistoryError> for Problem {
 
 impl From<TokenError> for Problem {
     fn from(error: TokenError) -> Self {
-        // `NewKey` means that the token's verification key is still being fetched, so a retry may succeed.
-        let code = if error == TokenError::NewKey { ErrorCode::NotReady } else { ErrorCode::InvalidToken };
         let is_too_long = matches!(error, TokenError::Claim(ClaimError::TooLong { .. }));
-        Self::new(
-            code,
-            error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })),
-        )
+        let detail = error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" }));
+
+        // The token's verification key is still being fetched, so a retry may succeed.
+        if error == TokenError::NewKey {
+            return Self::new(ErrorCode::NotReady, detail);
+        }
+        Self::invalid_token(error.reason(), detail)
     }
 }
 
@@ -207,7 +208,7 @@ impl From<HubTokenError> for Problem {
     fn from(error: HubTokenError) -> Self {
         match error {
             HubTokenError::Token(error) => error.into(),
-            _ => Self::new(ErrorCode::InvalidToken, error_as_sentence(&error)),
+            _ => Self::invalid_token(error.reason(), error_as_sentence(&error)),
         }
     }
 }

@@ -55,6 +55,11 @@ impl Problem {
         Self::new(ErrorCode::RouteNotFound, format!("There is no route for `{}`. {advice}", uri.path()))
     }
 
+    /// The rejection of a token. `reason` names the cause in one word, so that no client has to read `detail`.
+    pub(super) fn invalid_token(reason: &'static str, detail: impl Into<String>) -> Self {
+        Self::new(ErrorCode::InvalidToken, detail).with("reason", reason)
+    }
+
     pub(super) fn disk_too_full_for_changes() -> Self {
         let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
                       large topics one by one.";

@@ -268,6 +268,7 @@ fn problem_schema() -> Object {
         .property("code", text().enum_values(Some(ErrorCode::ALL.iter().map(|code| code.as_str()))))
         .property("detail", text().description(Some("A human-readable explanation")))
         .property("traceId", text().description(Some("The request's id in the node's log")))
+        .property("reason", text().description(Some("Why a token was rejected, such as `expired` or `revoked`")))
         .property("line", number().description(Some("The rejected line of the batch, counted from 1")))
         .property("parameter", text().description(Some("The query parameter that was rejected")))
         .property("topic", text().description(Some("The topic that was rejected")))

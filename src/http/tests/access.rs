@@ -211,6 +211,7 @@ async fn a_stream_ends_with_an_event_when_its_token_expires() {
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n") && seen.contains("event: repl.auth\nid: "), "{seen}");
     let again = api.get_as(&short, "/topics/a/sse").await;
     assert_eq!(again.code(), "invalid-token");
+    assert_eq!(again.at("/reason"), "expired");
 }
 
 #[tokio::test]
@@ -250,10 +251,14 @@ async fn metrics_are_only_for_admins_and_health_is_public() {
 async fn an_invalid_token_is_refused_by_every_route() {
     let api = Api::with_auth(&["public:x"]).await;
     let past = Timestamp::now().minus(Duration::from_secs(1));
-    for bad in ["", "a.b.c", &sign(&UnsignedToken { expires_at: past, ..new_token() })] {
+    let expired = sign(&UnsignedToken { expires_at: past, ..new_token() });
+    for (bad, reason) in [("", "malformed"), ("a.b.c", "malformed"), (&expired, "expired")] {
         for path in ["/topics", "/topics/public:x/sse", "/sse?topic=public:x", "/cluster", "/metrics"] {
             let response = api.get_as(bad, path).await;
             assert_eq!(response.code(), "invalid-token", "{path}");
+            assert_eq!(response.at("/reason"), reason, "{path}");
+            // Clients of 0.10.0 recognise an expiry by these words.
+            assert_eq!(response.text().contains("has expired"), reason == "expired", "{path}");
             assert_eq!(response.header("www-authenticate"), r#"Bearer realm="repl", error="invalid_token""#);
         }
     }

@@ -115,6 +115,7 @@ async fn revoked_tickets_and_tokens_are_refused_and_their_streams_end() {
     assert_eq!(api.get(&by_ticket(&other)).await.code(), "invalid-token");
     let again = api.get_as(&ada, "/topics/a").await;
     assert_eq!((again.status, again.code()), (StatusCode::UNAUTHORIZED, "invalid-token".to_owned()));
+    assert_eq!(again.at("/reason"), "revoked");
     assert_eq!(api.send_as(&ada, json(Method::POST, "/tickets", r#"{"topics":["a"]}"#)).await.code(), "invalid-token");
     drop(anonymous);
 }
