@@ -13,8 +13,8 @@ import {
   type Client,
   type SchemalessOptions,
 } from '../src/index.js'
+import {createTokenProvider, userOf} from '../src/requests/token.js'
 import {revoke} from '../src/server/index.js'
-import {createTokenProvider, userOf} from '../src/token.js'
 import {collect, connect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, until, untilEqual} from './support/cluster.js'

@@ -1,7 +1,7 @@
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
+import {contextOf} from '../src/client/internals.js'
 import {createClient, type Message} from '../src/index.js'
-import {contextOf} from '../src/internals.js'
 import {collect, connect} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'

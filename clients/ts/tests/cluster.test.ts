@@ -1,6 +1,6 @@
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import {systemClock} from '../src/clock.js'
+import {systemClock} from '../src/basics/clock.js'
 import {
   createClient,
   createTopic,

@@ -1,7 +1,7 @@
 // The client's invariants of docs/guarantees.md, with a real node that is 80 ms away.
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
-import {systemClock} from '../src/clock.js'
+import {systemClock} from '../src/basics/clock.js'
 import {createClient, history, refreshToken, type SchemalessOptions} from '../src/index.js'
 import {collect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'

@@ -1,7 +1,7 @@
 import {expect, onTestFinished, test} from 'vitest'
 
 import {startSlowLink} from '../../../tests/browser/support/slow-link.js'
-import {systemClock} from '../src/clock.js'
+import {systemClock} from '../src/basics/clock.js'
 import {createClient, deleteTopic, history, latest, listTopics, publishAll, refreshToken} from '../src/index.js'
 import type {Client, SchemalessOptions, TopicSelection} from '../src/index.js'
 import {Random} from './chaos/random.js'

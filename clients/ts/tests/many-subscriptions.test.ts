@@ -1,8 +1,8 @@
 import {expect, onTestFinished, test, vi} from 'vitest'
 
-import {createContext} from '../src/context.js'
-import {subscribe} from '../src/subscription.js'
-import {createTransport, type Transport} from '../src/transport.js'
+import {createContext} from '../src/client/context.js'
+import {createTransport, type Transport} from '../src/streams/transport.js'
+import {subscribe} from '../src/subscriptions/subscription.js'
 import {message, MockServer, open, ready} from './support/mock-server.js'
 
 test.each(['news', 'new-topic'])('a subscription to %s touches no subscription of another topic', async (topic) => {

@@ -1,7 +1,7 @@
 import {expect, test} from 'vitest'
 
-import type {Cluster, ClusterNode} from '../src/message.js'
-import {createNodes, type Choice, type Nodes} from '../src/nodes.js'
+import type {Cluster, ClusterNode} from '../src/protocol/message.js'
+import {createNodes, type Choice, type Nodes} from '../src/requests/nodes.js'
 import {FakeClock} from './support/clock.js'
 
 const URLS = ['http://a', 'http://b', 'http://c']

@@ -1,7 +1,7 @@
 import {createParser as createReference} from 'eventsource-parser'
 import {describe, expect, test} from 'vitest'
 
-import {createParser, EVENT_CHARS_MAX, type StreamEvent} from '../src/parser.js'
+import {createParser, EVENT_CHARS_MAX, type StreamEvent} from '../src/protocol/parser.js'
 
 const utf8 = new TextEncoder()
 

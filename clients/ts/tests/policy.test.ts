@@ -3,10 +3,10 @@ import {readFileSync} from 'node:fs'
 
 import {expect, test} from 'vitest'
 
-import {createContext} from '../src/context.js'
-import type {UnavailableError} from '../src/error.js'
-import {send} from '../src/http.js'
-import {decide, type RequestKind} from '../src/policy.js'
+import type {UnavailableError} from '../src/basics/error.js'
+import {createContext} from '../src/client/context.js'
+import {send} from '../src/requests/http.js'
+import {decide, type RequestKind} from '../src/requests/policy.js'
 
 /** See tests/retries/README.md. */
 interface Case {

@@ -3,7 +3,7 @@ import {Readable} from 'node:stream'
 
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
-import {systemClock} from '../src/clock.js'
+import {systemClock} from '../src/basics/clock.js'
 import {createRuns, resumingFetch, type RunsOptions} from '../src/fetch/index.js'
 import {createTopic, pipe, response} from '../src/index.js'
 import {connect} from './support/answers.js'
@@ -386,9 +386,20 @@ test('a run of 20,000 events with ten cuts downloads at most 1.1 times its size'
 
 test('a page that imports resumingFetch gets nothing of the broker client', async () => {
   // The manifest's field `browser` applies only to the compiled files.
-  const modules = (await bundle('dist/fetch/index.js')).match(/(?<=^\/\/ dist\/)[\w.-]+(?=\.js$)/gm)
+  const modules = (await bundle('dist/fetch/index.js')).match(/(?<=^\/\/ dist\/(?!fetch\/)\w+\/)[\w.-]+(?=\.js$)/gm)
   expect(new Set(modules)).toEqual(
-    new Set(['clock', 'error', 'json', 'parser', 'random', 'runtime.browser', 'signal', 'sse', 'known-options']),
+    new Set([
+      'clock',
+      'error',
+      'json',
+      'parser',
+      'random',
+      'runtime.browser',
+      'signal',
+      'sse',
+      'known-options',
+      'topic-name',
+    ]),
   )
 })
 

@@ -2,8 +2,8 @@
 import {expect, onTestFinished, test} from 'vitest'
 
 import {createClient, watchRows, type Message} from '../src/index.js'
+import {createRowTable} from '../src/lists/row-table.js'
 import {createLatestPerTopicList} from '../src/react/message-list.js'
-import {createRowTable} from '../src/row-table.js'
 import {noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, until} from './support/cluster.js'

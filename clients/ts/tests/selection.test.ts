@@ -1,10 +1,10 @@
 import {expect, test} from 'vitest'
 
-import {isAfter} from '../src/cursor.js'
-import {matches} from '../src/pattern.js'
-import {covers, streamPath, checkStartOptions} from '../src/selection.js'
-import {createPresenceSnapshots} from '../src/presence-snapshot.js'
-import {schemaOf} from '../src/topic-map.js'
+import {isAfter} from '../src/protocol/cursor.js'
+import {matches} from '../src/protocol/pattern.js'
+import {createPresenceSnapshots} from '../src/protocol/presence-snapshot.js'
+import {schemaOf} from '../src/protocol/topic-map.js'
+import {covers, streamPath, checkStartOptions} from '../src/streams/selection.js'
 
 test.each([
   ['orders:*', 'orders:1', true],

@@ -4,9 +4,9 @@ import {runInNewContext} from 'node:vm'
 
 import {afterEach, describe, expect, onTestFinished, test, vi} from 'vitest'
 
+import {internals} from '../src/client/internals.js'
 import {createClient, publishAll, refreshToken, type Client, type SchemalessOptions} from '../src/index.js'
-import {internals} from '../src/internals.js'
-import type {Transport} from '../src/transport.js'
+import type {Transport} from '../src/streams/transport.js'
 import {collect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, until, untilEqual} from './support/cluster.js'

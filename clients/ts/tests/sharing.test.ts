@@ -5,9 +5,9 @@ import type {AddressInfo} from 'node:net'
 
 import {expect, onTestFinished, test} from 'vitest'
 
-import {systemClock} from '../src/clock.js'
+import {systemClock} from '../src/basics/clock.js'
+import {SHARING_PAUSE_MS_MIN} from '../src/basics/limits.js'
 import {createClient, createPublisher, pipe, type Client, type SchemalessOptions} from '../src/index.js'
-import {SHARING_PAUSE_MS_MIN} from '../src/limits.js'
 import {stored} from './support/answers.js'
 import {startNode, until} from './support/cluster.js'
 import {startFirewall} from './support/firewall.js'

@@ -1,7 +1,7 @@
 import {describe, expect, test} from 'vitest'
 
+import {systemClock} from '../src/basics/clock.js'
 import {RefusedError, UnavailableError} from '../src/index.js'
-import {systemClock} from '../src/clock.js'
 import {collect, connect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'

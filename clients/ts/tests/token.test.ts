@@ -1,6 +1,6 @@
 import {expect, test} from 'vitest'
 
-import {createTokenProvider, type TokenProvider, type TokenSource} from '../src/token.js'
+import {createTokenProvider, type TokenProvider, type TokenSource} from '../src/requests/token.js'
 import {FakeClock} from './support/clock.js'
 
 const jwt = (exp: number, claims = {}): string =>

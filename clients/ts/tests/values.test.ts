@@ -3,8 +3,8 @@ import {runInNewContext} from 'node:vm'
 import {expect, test, vi} from 'vitest'
 import {z} from 'zod'
 
+import {toJson} from '../src/basics/json.js'
 import {createClient, createPublisher, createTopic, history, publishAll} from '../src/index.js'
-import {toJson} from '../src/json.js'
 import {signToken} from '../src/server/index.js'
 import {startNode} from './support/cluster.js'
 

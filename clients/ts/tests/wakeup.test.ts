@@ -1,7 +1,7 @@
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
-import {assembleClient} from '../src/client.js'
-import {createContext} from '../src/context.js'
+import {assembleClient} from '../src/client/client.js'
+import {createContext} from '../src/client/context.js'
 import {createClient, watchRows, type Client} from '../src/index.js'
 import {createHub} from '../src/shared/hub.js'
 import type {ToHub} from '../src/shared/protocol.js'

@@ -2,7 +2,7 @@
 import type {Page} from 'playwright-core'
 import {describe, expect, test} from 'vitest'
 
-import {UNREAD_MAX, XHR_CHARS_MAX, XHR_RENEW_CHARS} from '../src/limits.js'
+import {UNREAD_MAX, XHR_CHARS_MAX, XHR_RENEW_CHARS} from '../src/basics/limits.js'
 import {noBrowser, openScript} from './support/chromium.js'
 import {startNode, until, type Broker} from './support/cluster.js'
 import {sign, startNodeWithAuth} from './support/tokens.js'

@@ -15,7 +15,7 @@ use super::client::{Request, WorkloadClient};
 use super::coverage::CoveragePoint;
 use crate::support::cluster::{Event, Parser};
 
-// These timeouts are the defaults of the clients. See clients/ts/src/context.ts.
+// These timeouts are the defaults of the clients. See clients/ts/src/client/context.ts.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(200);

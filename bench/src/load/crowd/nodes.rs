@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn timeouts_and_backoff_match_the_defaults_of_the_typescript_client() {
-        let context = include_str!("../../../../clients/ts/src/context.ts").replace('_', "");
+        let context = include_str!("../../../../clients/ts/src/client/context.ts").replace('_', "");
         let defaults =
             [("timeoutMs = ", RESPONSE_TIMEOUT), ("backoffMinMs = ", BACKOFF_MIN), ("backoffMaxMs = ", BACKOFF_MAX)];
         for (name, time) in defaults {

@@ -1,4 +1,4 @@
-import {parseJson} from '../json.js'
+import {parseJson} from '../basics/json.js'
 
 /** The properties of a framework's request that show how it continues its chat. They are not validated. */
 export interface ChatRequest {

@@ -1,4 +1,4 @@
-import type {StreamEvent} from '../parser.js'
+import type {StreamEvent} from '../protocol/parser.js'
 
 /** Recognizes the events of earlier connections, whether a route resumes or replays from the start. */
 export interface Deduplicator {

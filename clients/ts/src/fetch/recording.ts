@@ -1,5 +1,5 @@
-import {parseJson} from '../json.js'
-import {createParser, type StreamEvent} from '../parser.js'
+import {parseJson} from '../basics/json.js'
+import {createParser, type StreamEvent} from '../protocol/parser.js'
 import {eventsOf} from './route.js'
 
 /** A longer text wouldn't fit into `sessionStorage`, so it isn't kept in memory either. */

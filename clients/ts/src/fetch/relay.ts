@@ -1,6 +1,6 @@
-import {parseJson} from '../json.js'
-import {createParser, type StreamEvent} from '../parser.js'
-import {BEGIN_LINE, COMMENT, END_LINE, encodeEvent, INTERRUPTED} from '../sse.js'
+import {parseJson} from '../basics/json.js'
+import {createParser, type StreamEvent} from '../protocol/parser.js'
+import {BEGIN_LINE, COMMENT, END_LINE, encodeEvent, INTERRUPTED} from '../protocol/sse.js'
 import {createDeduplicator} from './deduplicator.js'
 import {unlessSilent, type Route} from './route.js'
 

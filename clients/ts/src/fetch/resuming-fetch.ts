@@ -1,4 +1,4 @@
-import {abortable, onAbort, throwIfAborted} from '../signal.js'
+import {abortable, onAbort, throwIfAborted} from '../basics/signal.js'
 import {relay, type RelayOptions, type Write} from './relay.js'
 import {createRoute, eventsOf, type Route, type RouteOptions} from './route.js'
 

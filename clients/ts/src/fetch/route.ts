@@ -1,7 +1,7 @@
-import {stopwatch, systemClock} from '../clock.js'
-import {ReplError, UnavailableError} from '../error.js'
-import {avoidOldConnections, withLiveConnections} from '../runtime.js'
-import {onAbort, sleep, throwIfAborted, within} from '../signal.js'
+import {stopwatch, systemClock} from '../basics/clock.js'
+import {ReplError, UnavailableError} from '../basics/error.js'
+import {avoidOldConnections, withLiveConnections} from '../basics/runtime.js'
+import {onAbort, sleep, throwIfAborted, within} from '../basics/signal.js'
 
 /** A connection counts as dead after three missed heartbeats of `response`. */
 export const SILENCE_MS_MAX = 15_000

@@ -1,4 +1,4 @@
-import {asHook} from '../resubscription.js'
+import {asHook} from '../subscriptions/resubscription.js'
 
 /** A store's React subscribers. The upstream subscription stays open while there is at least one. */
 export interface Listeners {

@@ -1,6 +1,6 @@
-import {isAfter} from '../cursor.js'
 import type {Message} from '../index.js'
-import {isOlder} from '../version.js'
+import {isOlder} from '../lists/row-version.js'
+import {isAfter} from '../protocol/cursor.js'
 
 /** A topic's entry in a list: a message, or only a value that the application has read elsewhere. */
 export type Row = Pick<Message, 'topic' | 'value'> & Partial<Message>

@@ -1,8 +1,8 @@
 import {useEffect, useMemo, useReducer, useRef, useSyncExternalStore} from 'react'
 
+import {contextOf} from '../client/internals.js'
 import type {Client} from '../index.js'
-import {contextOf} from '../internals.js'
-import type {TokenChange} from '../token.js'
+import type {TokenChange} from '../requests/token.js'
 import type {Listeners} from './listeners.js'
 
 /** A warning is logged after this many restarts in a row, each within `RESTART_MS_MIN` of the previous one. */

@@ -1,9 +1,9 @@
-import {RefusedError} from '../error.js'
-import {checkOptions} from '../known-options.js'
-import type {Member} from '../presence-snapshot.js'
-import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
-import {topicPath} from '../topic-path.js'
-import {send, type AnyClient} from '../topics.js'
+import {RefusedError} from '../basics/error.js'
+import {checkOptions} from '../basics/known-options.js'
+import {send, type AnyClient} from '../functions/topics.js'
+import type {Member} from '../protocol/presence-snapshot.js'
+import {topicPath} from '../protocol/topic-path.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../requests/request.js'
 import {idText, type Id} from './topic-name.js'
 
 /** The largest page that the broker gives. */

@@ -1,7 +1,7 @@
-import {checkOptions} from '../known-options.js'
-import type {Retention} from '../message.js'
-import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
-import {checkRetention, ignore, send, SETTING_NAMES, type AnyClient, type TopicSettings} from '../topics.js'
+import {checkOptions} from '../basics/known-options.js'
+import {checkRetention, ignore, send, SETTING_NAMES, type AnyClient, type TopicSettings} from '../functions/topics.js'
+import type {Retention} from '../protocol/message.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../requests/request.js'
 
 /** The settings that new topics get. Omitted settings use the nodes' defaults. */
 export interface PolicySettings extends TopicSettings {

@@ -1,6 +1,6 @@
-import {checkOptions} from '../known-options.js'
-import {REQUEST_OPTION_NAMES, type RequestOptions} from '../request.js'
-import {ignore, send, type AnyClient} from '../topics.js'
+import {checkOptions} from '../basics/known-options.js'
+import {ignore, send, type AnyClient} from '../functions/topics.js'
+import {REQUEST_OPTION_NAMES, type RequestOptions} from '../requests/request.js'
 import {idText, type Id} from './topic-name.js'
 
 /**

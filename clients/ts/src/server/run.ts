@@ -1,10 +1,10 @@
-import type {Client} from '../client.js'
-import {ReplError} from '../error.js'
-import {contextOf} from '../internals.js'
-import {checkOptions} from '../known-options.js'
-import {pipeWithHeartbeats} from '../pipe.js'
-import {response, untilEnded, type ResponseOptions} from '../response.js'
-import {getTopic} from '../topics.js'
+import {ReplError} from '../basics/error.js'
+import {checkOptions} from '../basics/known-options.js'
+import type {Client} from '../client/client.js'
+import {contextOf} from '../client/internals.js'
+import {getTopic} from '../functions/topics.js'
+import {pipeWithHeartbeats} from '../llm/pipe.js'
+import {response, untilEnded, type ResponseOptions} from '../llm/response.js'
 import {topicName, type Id} from './topic-name.js'
 
 /** A writer checks this often within its topic's idle time whether it has been silent, and then sends a heartbeat. */

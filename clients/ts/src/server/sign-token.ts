@@ -1,6 +1,6 @@
-import {toJson} from '../json.js'
-import {checkOptions} from '../known-options.js'
-import {randomKey} from '../random.js'
+import {toJson} from '../basics/json.js'
+import {checkOptions} from '../basics/known-options.js'
+import {randomKey} from '../basics/random.js'
 import {binaryString, sign, type SigningAlgorithm} from './signing-key.js'
 import {idText, type Id} from './topic-name.js'
 

@@ -1,5 +1,5 @@
-import type {Gap, Message} from '../message.js'
-import type {InputOf, NamesOf, TopicMap} from '../topic-map.js'
+import type {Gap, Message} from '../protocol/message.js'
+import type {InputOf, NamesOf, TopicMap} from '../protocol/topic-map.js'
 
 /**
  * The body of a webhook's request, once a Standard Webhooks library has verified its signature. The message values have

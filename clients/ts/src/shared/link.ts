@@ -1,5 +1,5 @@
-import {randomKey} from '../random.js'
-import {onAbort} from '../signal.js'
+import {randomKey} from '../basics/random.js'
+import {onAbort} from '../basics/signal.js'
 import {createHub} from './hub.js'
 import {requestLock, tabLock} from './locks.js'
 import type {ToHub, ToTab} from './protocol.js'

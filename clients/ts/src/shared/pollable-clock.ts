@@ -1,4 +1,4 @@
-import {systemClock, type Clock} from '../clock.js'
+import {systemClock, type Clock} from '../basics/clock.js'
 
 /** A clock whose timers can also be polled. */
 export interface PollableClock extends Clock {

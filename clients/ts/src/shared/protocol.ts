@@ -1,8 +1,8 @@
-import type {Cursor} from '../cursor.js'
-import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from '../error.js'
-import type {Selection, StartPosition} from '../selection.js'
-import type {ConnectionState} from '../state.js'
-import type {ClientOptions} from '../options.js'
+import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from '../basics/error.js'
+import type {ClientOptions} from '../client/options.js'
+import type {Cursor} from '../protocol/cursor.js'
+import type {ConnectionState} from '../requests/state.js'
+import type {Selection, StartPosition} from '../streams/selection.js'
 
 /**
  * Messages from a tab to the hub, which owns the shared stream. A worker's script may be of another release than the

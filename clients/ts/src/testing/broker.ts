@@ -10,7 +10,7 @@ import {join, resolve} from 'node:path'
 import process from 'node:process'
 import {setTimeout as sleep} from 'node:timers/promises'
 
-import {checkOptions} from '../known-options.js'
+import {checkOptions} from '../basics/known-options.js'
 
 export interface BrokerOptions {
   /** The path of a settings file. */

@@ -1,8 +1,8 @@
 // A page with zone.js, which watches for wake-ups in a zone of its own, as an application of Angular does.
 import 'zone.js'
 
-import {systemClock, type Clock} from '../../src/clock.js'
-import {createWakeups} from '../../src/wakeup.js'
+import {systemClock, type Clock} from '../../src/basics/clock.js'
+import {createWakeups} from '../../src/requests/wakeup.js'
 
 const CHECKS_BEFORE_SLEEP = 2
 const SLEEP_MS = 60_000

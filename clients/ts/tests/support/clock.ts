@@ -1,4 +1,4 @@
-import type {Clock} from '../../src/clock.js'
+import type {Clock} from '../../src/basics/clock.js'
 
 /** A clock that only moves when a test moves it. */
 export class FakeClock implements Clock {

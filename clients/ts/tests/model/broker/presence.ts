@@ -1,5 +1,5 @@
 import type {Member, UserStatus} from '../../../src/index.js'
-import type {PresenceEvent} from '../../../src/presence-snapshot.js'
+import type {PresenceEvent} from '../../../src/protocol/presence-snapshot.js'
 
 /** The members of all topics in one epoch. Only other users join and leave, not the client under test. */
 export class Presence {

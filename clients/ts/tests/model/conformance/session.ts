@@ -1,4 +1,4 @@
-import {createParser, type StreamEvent} from '../../../src/parser.js'
+import {createParser, type StreamEvent} from '../../../src/protocol/parser.js'
 import {until} from '../../support/cluster.js'
 import {sign} from '../../support/tokens.js'
 import type {Claims} from '../broker/token.js'

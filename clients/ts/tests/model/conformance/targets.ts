@@ -5,7 +5,7 @@ import {text} from 'node:stream/consumers'
 
 import {onTestFinished} from 'vitest'
 
-import {systemClock} from '../../../src/clock.js'
+import {systemClock} from '../../../src/basics/clock.js'
 import {until} from '../../support/cluster.js'
 import {sign, startClient, startNodeWithAuth} from '../../support/tokens.js'
 import {Broker} from '../broker/broker.js'

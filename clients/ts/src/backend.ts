@@ -1,2 +1,0 @@
-// What only backends need. It is apart from `runtime.ts`, which the modules behind it import.
-export {createSharing} from './sharing.js'
