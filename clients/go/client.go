@@ -52,7 +52,7 @@ type Client struct {
 
 	node                    atomic.Int64 // The index of the URL in use.
 	hasMetBroker            atomic.Bool  // Once the broker has answered, the URLs are known to be right.
-	acknowledged, delivered newest
+	acknowledged, delivered highWaterMark
 }
 
 // New returns a client, which connects when it is first used.

@@ -10,12 +10,16 @@ import (
 	"testing/iotest"
 )
 
-func parse(r io.Reader) (events []string, err error) {
+func parse(r io.Reader) ([]string, error) {
+	var events []string
 	reader := newEventReader(r)
-	for err = reader.next(); err == nil; err = reader.next() {
-		events = append(events, fmt.Sprintf("%q %q %q", reader.id, reader.name, reader.data))
+	for {
+		next, err := reader.next()
+		if err != nil {
+			return events, err
+		}
+		events = append(events, fmt.Sprintf("%q %q %q", next.id, next.name, next.data))
 	}
-	return events, err
 }
 
 // parseWhole follows the HTML standard's steps on a complete text.

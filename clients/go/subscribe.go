@@ -54,7 +54,7 @@ func (c *Client) Subscribe(ctx context.Context, subscription Subscription) iter.
 	s := &subscriber{query: url.Values{"topic": slices.Clone(subscription.Topics), "match": slices.Clone(subscription.Patterns)}}
 	if s.cursor = subscription.After; s.cursor == "" || s.cursor == "now" {
 		s.cursor, s.start.calledAt = "", time.Now()
-		s.acknowledged, s.delivered = c.acknowledged.advance(position{}), c.delivered.advance(position{})
+		s.acknowledged, s.delivered = c.acknowledged.load(), c.delivered.load()
 	} else if s.cursor == Earliest {
 		s.begunTopics = map[string]bool{}
 	}
@@ -99,8 +99,10 @@ func (s *subscriber) stream(o *operation) *Error {
 	events := newEventReader(response)
 	var err error
 	for err == nil {
-		if err = cmp.Or(events.next(), o.interruption()); err == nil {
-			err = s.handle(o, events)
+		var next event
+		next, err = events.next()
+		if err = cmp.Or(err, o.interruption()); err == nil {
+			err = s.handle(o, next)
 		}
 	}
 	if err == errFinished {
@@ -114,7 +116,7 @@ func (s *subscriber) stream(o *operation) *Error {
 }
 
 // handle delivers an event and advances the cursor. It returns an error if the stream must be closed.
-func (s *subscriber) handle(o *operation, event *eventReader) (err error) {
+func (s *subscriber) handle(o *operation, event event) (err error) {
 	var message *Message
 	var gap *GapError
 	if event.name == "repl.gap" {

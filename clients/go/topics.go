@@ -5,14 +5,8 @@ import (
 	"context"
 	"encoding/json/v2"
 	"errors"
-	"fmt"
 	"math"
-	"net/url"
-	"regexp"
-	"slices"
-	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // TopicConfig has the settings of a new topic. Zero values come from the topic's policy, or else from the nodes.
@@ -67,34 +61,4 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 		return nil
 	}
 	return err
-}
-
-var (
-	specialCharacter = regexp.MustCompile(`[%:*{\p{Cc}]`)
-	reservedName     = regexp.MustCompile(`^(\$|repl\.|\.\.?$)`)
-)
-
-// TopicName joins levels with colons, and escapes them: TopicName("user", "a:*") is "user:a%3A%2A". So an id stays one
-// level, and never acts as a wildcard in a token. If a level is empty, the name is too, and all its uses fail.
-func TopicName(levels ...string) string {
-	if slices.Contains(levels, "") {
-		return ""
-	}
-	encode := func(text string) string { return strings.ReplaceAll(fmt.Sprintf(" % X", text), " ", "%") }
-	escaped := make([]string, len(levels))
-	for i, level := range levels {
-		escaped[i] = specialCharacter.ReplaceAllStringFunc(level, encode)
-	}
-	name := strings.Join(escaped, ":")
-	return reservedName.ReplaceAllStringFunc(name, func(start string) string { return encode(start[:1]) + start[1:] })
-}
-
-func topicPath(name string) string { return "/topics/" + url.PathEscape(name) }
-
-// checkName rejects a name that a path or JSON would change. The broker checks the rest.
-func checkName(name string) error {
-	if name == "" || name == "." || name == ".." || !utf8.ValidString(name) {
-		return fmt.Errorf("%w: %w: %q", ErrRejected, Code("invalid-topic-name"), name)
-	}
-	return nil
 }
