@@ -163,13 +163,13 @@ test('runaway users leave room for all others, also through a failover', async (
     }
   }
   const ordinary = range(USERS).map((user) => connect(urls, `user${user}`))
-  const round = (): Promise<unknown> =>
+  const publishAsAll = (): Promise<unknown> =>
     Promise.all([
       ...range(runaways).flatMap((user) => urls.map((url) => flood(url, user))),
       ...ordinary.map((client, user) => client.publish(`inbox:user${user}`, 'x'.repeat(500))),
     ])
-  await round()
+  await publishAsAll()
   const leader = await killLeader(nodes)
   urls.splice(urls.indexOf(leader.url), 1)
-  await round()
+  await publishAsAll()
 })

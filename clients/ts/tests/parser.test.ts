@@ -89,7 +89,7 @@ describe('the parser', () => {
       '\ufeff',
       '\0',
     ]
-    for (let round = 0; round < 20_000; round++) {
+    for (let sample = 0; sample < 20_000; sample++) {
       const text = Array.from({length: next(30)}, () => pieces[next(pieces.length)]).join('')
       const bytes = utf8.encode(text)
       const cuts = Array.from({length: next(4)}, () => next(bytes.length + 1)).sort((a, b) => a - b)

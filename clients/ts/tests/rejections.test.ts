@@ -234,9 +234,9 @@ describe.skipIf(noBrowser)('in a page, where an error without CORS headers is un
   test('a rejected subscription delays no other', async () => {
     const {client} = await openPage(rejectAttacks)
     await client.evaluate(async (client) => {
-      for (const round of [1, 2, 3, 4]) {
-        client.subscribe(`attack:${round}`)
-        await client.subscribe(`news:${round}`).ready
+      for (const step of [1, 2, 3, 4]) {
+        client.subscribe(`attack:${step}`)
+        await client.subscribe(`news:${step}`).ready
       }
     })
   })

@@ -119,14 +119,14 @@ test('a reload does not wait for the backoff of a failed load', async () => {
 test('a list that receives null during every load shows each result', async () => {
   const {node, clock, shown, load, shows} = await openLiveList()
   await node.publish('orders', {value: null})
-  for (const round of [1, 2, 3]) {
-    const current = await load(round)
+  for (const step of [1, 2, 3]) {
+    const current = await load(step)
     await node.publish('orders', {value: null})
-    await node.publish('orders', {value: {id: `published ${round}`}})
-    await until('the change', () => shown.at(-1)?.endsWith(`published ${round}`))
+    await node.publish('orders', {value: {id: `published ${step}`}})
+    await until('the change', () => shown.at(-1)?.endsWith(`published ${step}`))
 
-    current.finish(`loaded ${round}`)
-    await shows(`loaded ${round},published ${round}`)
+    current.finish(`loaded ${step}`)
+    await shows(`loaded ${step},published ${step}`)
     clock.advance(200)
   }
 })

@@ -74,7 +74,7 @@ export const MERGE_PAUSE_MS = 30_000
  * How long a stream that merges several others may take to connect. After that, the client closes all but one of the
  * old streams, because they may be using up the browser's connections.
  */
-export const HANDOVER_MS = 2_000
+export const REPLACEMENT_TIMEOUT_MS = 2_000
 
 /** A gap names at most this many topics, and leaves out the others. */
 export const GAP_TOPICS_MAX = 100

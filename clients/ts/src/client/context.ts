@@ -4,7 +4,7 @@ import {withLiveConnections} from '../basics/runtime.js'
 import type {Schemas} from '../protocol/topic-map.js'
 import type {Lingerers} from '../publishing/linger.js'
 import type {PublishContext, SendShared} from '../publishing/queue.js'
-import {createTurns} from '../publishing/turns.js'
+import {createTopicOrder} from '../publishing/topic-order.js'
 import {createNeeds} from '../requests/needs.js'
 import {createNodes} from '../requests/nodes.js'
 import {createStateStore} from '../requests/state.js'
@@ -83,7 +83,7 @@ export function createContext(
     compress,
     schemas,
     onGap,
-    takeTurn: createTurns(),
+    takeSlot: createTopicOrder(),
     sendShared,
     lingerers: new Map(),
   }

@@ -92,7 +92,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
     'stopOnFailure',
   ])
   const {queueMax = 100_000, stopOnFailure} = options
-  const {tokens, takeTurn} = contextOf(client) ?? {}
+  const {tokens, takeSlot} = contextOf(client) ?? {}
   const guard = createEndGuard()
   const queue = createPublisherQueue(client, topic, options)
 
@@ -110,8 +110,8 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
         })
         const hasUserChanged = tokens && watchUser(tokens)
         const followsSignIn = tokens && watchSignIn(tokens)
-        const turn = takeTurn?.(topic, queue)
-        return queue.add({json, key, end, hasUserChanged, followsSignIn, turn}).result
+        const slot = takeSlot?.(topic, queue)
+        return queue.add({json, key, end, hasUserChanged, followsSignIn, slot}).result
       } catch (error) {
         if (stopOnFailure) queue.failure = {error}
         return Promise.reject(error)

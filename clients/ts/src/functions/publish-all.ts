@@ -15,7 +15,7 @@ import {
   type MessageOptions,
   type PublishOptions,
 } from '../publishing/outgoing-message.js'
-import {turnTimeout} from '../publishing/turns.js'
+import {slotTimeout} from '../publishing/topic-order.js'
 import type {ApiResponse, Request} from '../requests/http.js'
 import {REQUEST_OPTION_NAMES} from '../requests/request.js'
 import {userOf, watchUser} from '../requests/token.js'
@@ -65,19 +65,19 @@ export async function publishAll<Map extends TopicMap>(
     topics: messages.map(({topic}) => topic),
   }
   const context = contextOf(client)
-  const response = await (context ? sendInTurn(client, context, request) : client.request(request))
+  const response = await (context ? sendInOrder(client, context, request) : client.request(request))
   return (response.body as {messages: (Acknowledgement & {topic: string})[]}).messages
 }
 
 /** Sends a request after the earlier publishes to its topics, and before the later ones. */
-async function sendInTurn(
+async function sendInOrder(
   client: AnyClient,
-  {clock, tokens, takeTurn}: Context,
+  {clock, tokens, takeSlot}: Context,
   request: Request & {readonly topics: readonly string[]; readonly patienceMs: number},
 ): Promise<ApiResponse> {
-  const turns = request.topics.map((topic) => takeTurn(topic, request))
-  const earlier = turns.flatMap((turn) => turn.earlier ?? [])
-  const leave = (): void => turns.forEach((turn) => turn.leave())
+  const slots = request.topics.map((topic) => takeSlot(topic, request))
+  const earlier = slots.flatMap((slot) => slot.earlier ?? [])
+  const leave = (): void => slots.forEach((slot) => slot.leave())
   if (earlier.length === 0) return client.request(request).finally(leave)
 
   // Find out now who is publishing, since the user may change while the call waits.
@@ -93,7 +93,7 @@ async function sendInTurn(
 
   try {
     const waitedMs = stopwatch(clock)
-    await within(clock, request.patienceMs, abortable(request.signal, Promise.all(earlier)), turnTimeout())
+    await within(clock, request.patienceMs, abortable(request.signal, Promise.all(earlier)), slotTimeout())
     return await client.request({...request, patienceMs: request.patienceMs - waitedMs(), isOfPreviousUser})
   } finally {
     leave()

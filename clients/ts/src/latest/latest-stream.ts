@@ -13,7 +13,7 @@ import {parse} from '../streams/dispatcher.js'
 import {streamOrPoll} from '../streams/polling.js'
 import {covers, namesOf, selects, streamPath, union} from '../streams/selection.js'
 import type {MoveEvent} from '../streams/stream.js'
-import type {CreateStreams, Subscriber} from '../streams/subscriber.js'
+import type {CreateStreamGroup, Subscriber} from '../streams/subscriber.js'
 
 /**
  * Any change, such as a new subscriber or token, closes the connection, and the next one continues with the newest values.
@@ -21,7 +21,7 @@ import type {CreateStreams, Subscriber} from '../streams/subscriber.js'
  * A node can't see what waits in a proxy's buffers. So when values arrive late, the client polls for the changes instead,
  * which keeps at most one value of each topic in transit. It streams again once a poll is quick.
  */
-export const createLatestStream: CreateStreams = (context, onChange, onRefusal) => {
+export const createLatestStream: CreateStreamGroup = (context, onChange, onRefusal) => {
   const {clock, tokens, backoffMs} = context
   const subscribers = new Set<Subscriber>()
   /** The subscribers that the last request was made for. */

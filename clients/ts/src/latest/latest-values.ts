@@ -38,7 +38,7 @@ function forLatestValues(subscriber: Subscriber, known: KnownValues = new Map())
 
   return {
     ...subscriber,
-    createOwnStreams: createLatestStream,
+    createOwnGroup: createLatestStream,
     reset: () => (unconfirmed = new Set(known.keys())),
     message(message) {
       const {topic, id, createdAt} = message
@@ -57,7 +57,7 @@ function forLatestValues(subscriber: Subscriber, known: KnownValues = new Map())
   }
 }
 
-/** Creates a function that lets a slow loop skip to the newest message of each topic. The topics keep their turns. */
+/** Creates a function that lets a slow loop skip to the newest message of each topic. The topics keep their order. */
 function createSkipping(clock: Clock): (queue: (Message | Gap)[]) => (Message | Gap)[] {
   /** Since when the queue has been neither empty nor reduced to the newest messages. */
   let queuedAt = 0

@@ -18,7 +18,7 @@ import {
   type PublishContext,
   type Queue,
 } from './queue.js'
-import {turnTimeout} from './turns.js'
+import {slotTimeout} from './topic-order.js'
 
 /** A call of `publish`. */
 interface Publish extends Outgoing {
@@ -52,7 +52,7 @@ export function createPublish(
   context: PublishContext,
   check: (topic: string, value: unknown) => unknown,
 ): (topic: string, value: unknown, options?: PublishOptions) => Promise<Acknowledgement> {
-  const {clock, tokens, takeTurn} = context
+  const {clock, tokens, takeSlot} = context
   const destinations = new Map<string, Destination>()
   const guard = createEndGuard()
 
@@ -88,12 +88,12 @@ export function createPublish(
     const stopListening = onAbort(signal, (reason) => line.reject(reason))
 
     // Behind another sender, the queue makes no attempts, at which it would notice the retry timeout.
-    const turn = takeTurn(topic, destination)
-    const cancelTimeout = turn.earlier && clock.after(patienceMs, () => line.reject(turnTimeout()))
-    void turn.earlier?.then(cancelTimeout)
+    const slot = takeSlot(topic, destination)
+    const cancelTimeout = slot.earlier && clock.after(patienceMs, () => line.reject(slotTimeout()))
+    void slot.earlier?.then(cancelTimeout)
 
     const line = destination.queue.add({
-      turn,
+      slot,
       json,
       key,
       end,
@@ -116,7 +116,7 @@ export function createPublish(
 
     if (existing?.wait && line.isLate(existing.wait.endsAt - clock.now())) {
       line.reject(existing.wait.error)
-    } else if (existing || turn.earlier) {
+    } else if (existing || slot.earlier) {
       // Find out now who is publishing, since the user may change while the message waits.
       tokens.get().then(
         (token) => (line.user = userOf(token)),

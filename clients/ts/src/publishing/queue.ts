@@ -5,11 +5,11 @@ import type {Acknowledgement} from '../protocol/message.js'
 import type {ApiResponse, Origin, Request} from '../requests/http.js'
 import type {RequestContext} from '../requests/request-context.js'
 import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX} from './outgoing-message.js'
-import type {TakeTurn, Turn} from './turns.js'
+import type {TakeSlot, Slot} from './topic-order.js'
 
 /** What publishes need of their client. */
 export interface PublishContext extends RequestContext {
-  readonly takeTurn: TakeTurn
+  readonly takeSlot: TakeSlot
   /** @internal It is unset in a page, where each topic has its own requests. */
   readonly sendShared: SendShared | undefined
 }
@@ -25,7 +25,7 @@ export interface Outgoing {
   /** The message's number within an LLM response. The broker accepts each number only once per topic. */
   readonly writerSeq?: number | undefined
   /** The message's place among the publishes that reach its topic in other ways. */
-  readonly turn?: Turn | undefined
+  readonly slot?: Slot | undefined
   /** Called when the message is acknowledged or has failed. */
   onSettled?(): void
 }
@@ -59,7 +59,7 @@ export interface QueueOptions<Entry> {
   /** Sends a batch to the topic's route until a node responds. */
   post(batch: Batch<Entry>): Promise<ApiResponse>
   readonly batchMax?: number
-  /** The signal that `post` obeys. It also ends the wait for a turn. */
+  /** The signal that `post` obeys. It also ends the wait for earlier slots. */
   readonly signal?: AbortSignal | undefined
   /** Waits for more messages before the first batch. */
   linger?(): Promise<unknown>
@@ -122,7 +122,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       chars += line.json.length
       const isFull = chars > charsMax || batch.length >= batchMax
       const needsOwnRequest = batch[0]?.end || line.end
-      if (batch.length > 0 && (needsOwnRequest || isFull || line.turn?.earlier)) break
+      if (batch.length > 0 && (needsOwnRequest || isFull || line.slot?.earlier)) break
 
       line.isSent = true
       ends?.delete(line)
@@ -197,7 +197,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     if (linger) await linger()
     while (lines.size) {
       const [first] = lines
-      const earlier = first?.turn?.earlier
+      const earlier = first?.slot?.earlier
       if (earlier && !signal?.aborted) await abortable(signal, earlier).catch(() => {})
       else if (context?.sendShared) await context.sendShared(context, take(lines), options, {acknowledge, send, watch})
       else await send(take(lines), {})
@@ -209,7 +209,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
   const remove = (line: Entry & Line): void => {
     if (!lines.delete(line)) return
     ends?.delete(line)
-    line.turn?.leave()
+    line.slot?.leave()
     line.onSettled?.()
     onSettled?.(line)
   }

@@ -122,7 +122,7 @@ export function createTokenProvider(
   /** How often `refreshToken` had been called when the last token arrived. */
   let refreshesAtToken = 0
   /** Increases when the fetches in progress become outdated, so that their results are ignored. */
-  let round = 0
+  let fetchVersion = 0
   /** Until this time, the token is kept even without holders. That applies only to a backend's `service` token. */
   let keepUntil = 0
 
@@ -168,7 +168,7 @@ export function createTokenProvider(
     if (isClosed && failures > 0) tokens.session = {}
 
     const {session} = tokens
-    const roundAtStart = round
+    const versionAtStart = fetchVersion
     cancelTimer()
     cancelTimer = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
 
@@ -176,9 +176,9 @@ export function createTokenProvider(
       const form = expectedForm(why)
       const next = checkToken(await (source as Exclude<TokenSource, string>)(why), form)
       session.user = userOf(next)
-      if (roundAtStart === round) tokens.set(next ?? '')
+      if (versionAtStart === fetchVersion) tokens.set(next ?? '')
     } catch (error) {
-      if (roundAtStart === round) fail(error)
+      if (versionAtStart === fetchVersion) fail(error)
     }
   }
 
@@ -258,7 +258,7 @@ export function createTokenProvider(
     },
     renew,
     prefetch(why) {
-      round++
+      fetchVersion++
       tokens.generation++
       if (pending) void fetchToken(why)
       return renew(why)
@@ -268,7 +268,7 @@ export function createTokenProvider(
     set(next) {
       const before = token
       const {user} = tokens
-      round++
+      fetchVersion++
       token = next
       tokens.currentGeneration = tokens.generation
       hasSeenJwt ||= JWT.test(next)
@@ -290,7 +290,7 @@ export function createTokenProvider(
     },
     discard(why) {
       if (!isFetched) return
-      round++
+      fetchVersion++
       tokens.generation++
       dropToken(why)
       cancelTimer()

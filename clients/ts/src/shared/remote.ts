@@ -88,13 +88,13 @@ export function createHubTransport(
       mustRefresh = false
 
       // A subscription resumes from its cursor, if it has one.
-      for (const [at, {selection, from, createOwnStreams, cursor, start}] of unsent) {
+      for (const [at, {selection, from, createOwnGroup, cursor, start}] of unsent) {
         const call = start && {
           calledAt: clock.now() + hubAheadMs - start.ageMs(),
           acknowledged: start.newest?.id,
           createdAt: start.newest?.createdAt,
         }
-        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, isLatest: !!createOwnStreams, call})
+        post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, isLatest: !!createOwnGroup, call})
       }
       unsent.clear()
     }

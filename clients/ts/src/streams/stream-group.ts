@@ -1,5 +1,5 @@
 import type {RefusedError, UnavailableError} from '../basics/error.js'
-import {HANDOVER_MS, KEEP_ALIVE_OVERDUE, MERGE_PAUSE_MS, STREAMS_MAX} from '../basics/limits.js'
+import {REPLACEMENT_TIMEOUT_MS, KEEP_ALIVE_OVERDUE, MERGE_PAUSE_MS, STREAMS_MAX} from '../basics/limits.js'
 import {SEPARATE_STREAMS} from '../basics/runtime.js'
 import {isAfter, isSameEpoch} from '../protocol/cursor.js'
 import type {Message} from '../protocol/message.js'
@@ -9,18 +9,18 @@ import {createDenial} from './denial.js'
 import {startKey} from './selection.js'
 import {isFarAhead, rewind} from './start.js'
 import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
-import type {CreateStreams, Subscriber} from './subscriber.js'
+import type {CreateStreamGroup, Subscriber} from './subscriber.js'
 
 /**
  * There is usually one stream. When the subscriptions change, a replacement is opened, and takes over with its
  * first event; until then the current stream continues. A subscription that starts in the past gets a stream of its
  * own, so that the others don't receive the history again, and joins them once it is up to date.
  */
-export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
+export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusal) => {
   const {clock} = context
   const streams = new Set<Stream>()
   /** The stream that is being opened to replace one or more of `streams`. */
-  let successor: Stream | undefined
+  let replacement: Stream | undefined
   /** The subscribers that were added in this tick, and have no stream yet. */
   const added = new Set<Subscriber>()
   /** Subscribers that could neither join nor open a stream. They are tried again whenever a stream changes. */
@@ -39,9 +39,9 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
   const denial = createDenial(clock)
   /** Set while merging is paused, because an intermediary has rejected the merged stream. */
   let cancelMergePause: (() => void) | undefined
-  let cancelHandover: (() => void) | undefined
+  let cancelReplacementTimeout: (() => void) | undefined
 
-  const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
+  const all = (): Stream[] => [...streams, ...(replacement ? [replacement] : [])]
 
   /** Schedules one `reconcile` for all changes of this tick. */
   const reconcileSoon = (): void => {
@@ -57,7 +57,7 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
     for (const stream of streams) if (!stream.positions.all.size) disband(stream)
     if (hasStreamChanged) for (const subscriber of waiting) assign(subscriber)
     hasStreamChanged = false
-    if (successor?.replaces.every(({positions}) => !positions.all.size)) dropSuccessor()
+    if (replacement?.replaces.every(({positions}) => !positions.all.size)) dropReplacement()
 
     replaceLiveStreams()
 
@@ -73,32 +73,32 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
     const live = [...streams].filter(isLive)
     const shouldMerge = live.length > 1 && !cancelMergePause
     const replaced = shouldMerge ? live : live.filter(isOutdated).slice(0, 1)
-    if (replaced.length > 0 && !successor) {
-      successor = openStream(context, owner, 'now', replaced)
+    if (replaced.length > 0 && !replacement) {
+      replacement = openStream(context, owner, 'now', replaced)
       // If the broker has asked a stream to move, the nodes that it named are tried first.
-      successor.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
+      replacement.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
     }
 
     // The replacement may be waiting for one of the browser's connections, which the live streams occupy.
-    if (live.length > 1 && successor?.state.kind === 'connecting') {
-      cancelHandover ??= clock.after(HANDOVER_MS, freeConnections)
+    if (live.length > 1 && replacement?.state.kind === 'connecting') {
+      cancelReplacementTimeout ??= clock.after(REPLACEMENT_TIMEOUT_MS, freeConnections)
     } else {
-      cancelHandover?.()
-      cancelHandover = undefined
+      cancelReplacementTimeout?.()
+      cancelReplacementTimeout = undefined
     }
   }
 
   /** Closes all live streams but one. Their subscribers resume from their cursors when that one is replaced. */
   const freeConnections = (): void => {
-    dropSuccessor()
+    dropReplacement()
     const [kept, ...others] = [...streams].filter(isLive)
     for (const subscriber of others.flatMap(disband)) kept?.positions.add(subscriber)
     reconcileSoon()
   }
 
-  const dropSuccessor = (): void => {
-    successor?.close()
-    successor = undefined
+  const dropReplacement = (): void => {
+    replacement?.close()
+    replacement = undefined
   }
 
   const settleRenewals = (error?: RefusedError): void => {
@@ -153,7 +153,7 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
     }
 
     stream.close()
-    if (stream === successor) successor = undefined
+    if (stream === replacement) replacement = undefined
     streams.delete(stream)
     hasStreamChanged = true
     return suspects
@@ -232,14 +232,14 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
     reconcileSoon()
   }
 
-  /** If this stream is the pending `successor`, closes the streams that it replaces and gives it their subscribers. */
+  /** If this stream is the pending `replacement`, closes the streams that it replaces and gives it their subscribers. */
   const promote = (stream: Stream): void => {
-    if (stream !== successor) return
+    if (stream !== replacement) return
 
     for (const replaced of stream.replaces) streams.delete(replaced)
     stream.takeOver()
     streams.add(stream)
-    successor = undefined
+    replacement = undefined
   }
 
   /** Skips the backoff while a gateway denies access, since new activity suggests that the user has signed in again. */
@@ -344,7 +344,7 @@ export const createStreams: CreateStreams = (context, onChange, onRefusal) => {
       for (const stream of all()) {
         const isSuspect = mayBeDead || stream.idleMs() > KEEP_ALIVE_OVERDUE * context.keepAliveMs
         stream.wake(isSuspect)
-        if (isSuspect && stream !== successor) stream.replace()
+        if (isSuspect && stream !== replacement) stream.replace()
       }
     },
     close() {

@@ -15,7 +15,7 @@ export interface Subscriber {
   /** Where the subscription starts. */
   from: StartPosition
   /** Is set for the latest values, whose subscribers share a stream of their own. It ignores `from` and the cursors. */
-  readonly createOwnStreams?: CreateStreams | undefined
+  readonly createOwnGroup?: CreateStreamGroup | undefined
   /** The last cursor that this subscriber has received. `shared.cursor` may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
   /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
@@ -104,7 +104,7 @@ export interface Start {
 }
 
 /** The streams that some subscribers share. */
-export interface Streams {
+export interface StreamGroup {
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
   /** Moves every stream to the current token. */
@@ -121,11 +121,11 @@ export interface Streams {
  * @param onChange Gets the states of the streams.
  * @param onRefusal Gets the subscribers that have lost their stream for good, and whether no other has one.
  */
-export type CreateStreams = (
+export type CreateStreamGroup = (
   context: StreamContext,
   onChange: (before: readonly ConnectionState[], now: readonly ConnectionState[]) => void,
   onRefusal: (lost: readonly Subscriber[], error: RefusedError, isLast: boolean) => void,
-) => Streams
+) => StreamGroup
 
 /** The cursor from which another subscription can continue this one. */
 export function cursorOf({cursor, shared}: Subscriber): Cursor | undefined {

@@ -5,8 +5,8 @@ import type {WakeupReason} from '../requests/wakeup.js'
 import {isEmpty} from './selection.js'
 import {createStart} from './start.js'
 import type {StreamContext} from './stream-context.js'
-import {createStreams} from './stream-group.js'
-import type {CreateStreams, Streams, Subscriber} from './subscriber.js'
+import {createStreamGroup} from './stream-group.js'
+import type {CreateStreamGroup, StreamGroup, Subscriber} from './subscriber.js'
 
 /** Source of events for a client's subscriptions: its own streams, or a stream shared between tabs. */
 export interface Transport {
@@ -35,14 +35,14 @@ const LIVE_UNLESS_OFFLINE: readonly ConnectionState['kind'][] = ['offline', 'liv
  */
 export function createTransport(context: StreamContext, isSeparate?: boolean): Transport {
   const {tokens, states, wakeups} = context
-  const subscribers = new Map<Subscriber, Streams>()
+  const subscribers = new Map<Subscriber, StreamGroup>()
   const order = isSeparate ? LIVE_UNLESS_OFFLINE : WORST_FIRST
   /** The states of all streams, grouped by priority. The first one is the client's state. */
   const ranked = order.map(() => new Set<ConnectionState>())
   let releaseToken: () => void
   let stopListening: () => void
 
-  const all = (): Streams[] => [...new Set(subscribers.values())]
+  const all = (): StreamGroup[] => [...new Set(subscribers.values())]
 
   const changed = (before: readonly ConnectionState[], now: readonly ConnectionState[]): void => {
     for (const state of before) ranked[order.indexOf(state.kind)]?.delete(state)
@@ -67,17 +67,17 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
   const wakeUp = (reason: WakeupReason): void => {
     const isInterrupted = reason !== 'resumed'
     if (isInterrupted) context.buffering.notBefore = 0
-    for (const streams of all()) streams.wake(isInterrupted)
+    for (const group of all()) group.wake(isInterrupted)
   }
 
   /** The streams that subscribers share, by the function that has created them. */
-  const shared = new Map<CreateStreams, Streams>()
+  const shared = new Map<CreateStreamGroup, StreamGroup>()
 
-  const streamsFor = (subscriber: Subscriber): Streams => {
-    const create = subscriber.createOwnStreams ?? createStreams
-    const streams = shared.get(create) ?? create(context, changed, refused)
-    if (!isSeparate) shared.set(create, streams)
-    return streams
+  const groupFor = (subscriber: Subscriber): StreamGroup => {
+    const create = subscriber.createOwnGroup ?? createStreamGroup
+    const group = shared.get(create) ?? create(context, changed, refused)
+    if (!isSeparate) shared.set(create, group)
+    return group
   }
 
   const transport: Transport = {
@@ -90,10 +90,10 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
       tokens.recordCall()
       if (tokens.isFetched) subscriber.generation = tokens.generation
 
-      const streams = streamsFor(subscriber)
-      subscribers.set(subscriber, streams)
+      const group = groupFor(subscriber)
+      subscribers.set(subscriber, group)
       if (isEmpty(subscriber.selection)) subscriber.ready()
-      else streams.add(subscriber)
+      else group.add(subscriber)
     },
     remove(subscriber) {
       subscribers.get(subscriber)?.remove(subscriber)
@@ -101,11 +101,11 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
       if (!wasSubscribed || subscribers.size > 0) return
 
       // Close the streams at once, since a subscriber that is added in this tick may be the next user's.
-      for (const streams of shared.values()) streams.close()
+      for (const group of shared.values()) group.close()
       releaseToken()
       stopListening()
     },
-    renewed: () => all().map((streams) => streams.renewed()),
+    renewed: () => all().map((group) => group.renewed()),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriber] of subscribers) end(subscriber)
@@ -116,7 +116,7 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
     // With a stream per subscription, a token fetched for one of them must not reconnect all the others. Each stream
     // switches to the new token when its old one expires.
     if (isSeparate && change === 'token') return
-    for (const streams of all()) streams.replace(change)
+    for (const group of all()) group.replace(change)
   })
   return transport
 }
