@@ -30,14 +30,14 @@ def start(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def start_shared(tmp_path_factory):
+def start_for_session(tmp_path_factory):
     with starter(tmp_path_factory) as start:
         yield start
 
 
 @pytest.fixture(scope="session")
-def node(start_shared):
-    return start_shared()
+def node(start_for_session):
+    return start_for_session()
 
 
 @pytest.fixture(scope="session")

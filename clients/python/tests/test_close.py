@@ -21,8 +21,8 @@ ENDLESS = 43_200
 
 
 @pytest.fixture(scope="module")
-def quiet_node(start_shared):
-    return start_shared("--keep-alive", "5m")
+def quiet_node(start_for_session):
+    return start_for_session("--keep-alive", "5m")
 
 
 @contextmanager

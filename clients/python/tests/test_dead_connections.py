@@ -27,12 +27,12 @@ def forgetful(node):
 
 # With a `timeout` of WAIT, the retry timeout of the call ends first, and the next call would outlast its own on the
 # dead connection.
-@pytest.mark.parametrize("is_shared", [True, False])
-def test_a_blocking_call_after_a_timeout_uses_a_new_http2_connection(node, topic, is_shared):
+@pytest.mark.parametrize("is_borrowed", [True, False])
+def test_a_blocking_call_after_a_timeout_uses_a_new_http2_connection(node, topic, is_borrowed):
     with (
         forgetful(node) as (url, forget),
         httpx.Client(**HTTP2) as http,
-        closing(Client(url, http=http if is_shared else lambda: http, timeout=WAIT)) as client,
+        closing(Client(url, http=http if is_borrowed else lambda: http, timeout=WAIT)) as client,
     ):
         client.publish(topic, "before")
         forget()
@@ -42,12 +42,12 @@ def test_a_blocking_call_after_a_timeout_uses_a_new_http2_connection(node, topic
     assert node.values(topic) == ["before", "after"]
 
 
-@pytest.mark.parametrize("is_shared", [True, False])
-def test_an_async_call_after_a_timeout_uses_a_new_http2_connection(node, topic, is_shared):
+@pytest.mark.parametrize("is_borrowed", [True, False])
+def test_an_async_call_after_a_timeout_uses_a_new_http2_connection(node, topic, is_borrowed):
     async def main(url, forget):
         async with (
             httpx.AsyncClient(**HTTP2) as http,
-            AsyncClient(url, http=http if is_shared else lambda: http, timeout=WAIT) as client,
+            AsyncClient(url, http=http if is_borrowed else lambda: http, timeout=WAIT) as client,
         ):
             await client.publish(topic, "before")
             forget()

@@ -25,8 +25,8 @@ Client(url).pipe(topic, lines())
 
 
 @pytest.fixture(scope="module")
-def node(start_shared):
-    return start_shared()
+def node(start_for_session):
+    return start_for_session()
 
 
 def kill_after_three_lines(node, topic, keys="numbered"):

@@ -60,7 +60,7 @@ def test_a_failure_spares_later_publishes_but_not_the_end_behind_them(node, topi
     assert node.values(topic) == [0, 1, 3]
 
 
-SHARED = {
+OVERLAPS = {
     "one for all": lambda n: [f"order-{n}", "dashboard"],
     "none": lambda n: [f"order-{n}"],
     "a chain": lambda n: [n, n + 1],
@@ -68,8 +68,8 @@ SHARED = {
 }
 
 
-@pytest.mark.parametrize("shared", SHARED)
-def test_40_calls_at_once_take_two_round_trips(node, topic, shared):
+@pytest.mark.parametrize("overlap", OVERLAPS)
+def test_40_calls_at_once_take_two_round_trips(node, topic, overlap):
     """A request that begins after a response to round trip n is of round trip n + 1."""
     answered, trips = 0, []
 
@@ -84,7 +84,7 @@ def test_40_calls_at_once_take_two_round_trips(node, topic, shared):
             return forward(request)
 
     async def call(client, n):
-        names = [f"{topic}:{name}" for name in SHARED[shared](n)]
+        names = [f"{topic}:{name}" for name in OVERLAPS[overlap](n)]
         if n % 5 == 4:
             return names[-1:], [await client.publish(names[-1], n)]
         return names, await client.publish_all((name, NewMessage(n, end="order" in name)) for name in names)
@@ -101,7 +101,7 @@ def test_40_calls_at_once_take_two_round_trips(node, topic, shared):
             expected.setdefault(name, []).append(n)
             assert (acknowledgement.seq, acknowledgement.repeated) == (len(expected[name]), False)
     assert {name: node.values(name) for name in expected} == expected
-    assert max(trips) == (1 if shared == "none" else 2)
+    assert max(trips) == (1 if overlap == "none" else 2)
 
 
 def test_threads_that_share_topics_keep_their_order_through_retries(node, topic):

@@ -54,8 +54,8 @@ def parsed(stream):
 
 
 @pytest.fixture(scope="module")
-def node_with_limit(start_shared):
-    return functools.cache(lambda size: start_shared(*(["--message-bytes-max", size] if size else [])))
+def node_with_limit(start_for_session):
+    return functools.cache(lambda size: start_for_session(*(["--message-bytes-max", size] if size else [])))
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])

@@ -19,10 +19,10 @@ EXPIRED = sign_token(SECRET, expires_in=-3600)
 
 
 @pytest.fixture(scope="module")
-def guarded(start_shared, tmp_path_factory):
+def guarded(start_for_session, tmp_path_factory):
     secret = tmp_path_factory.mktemp("keys") / "secret"
     secret.write_text(SECRET)
-    return start_shared("--token-secret-file", secret, "--anonymous-subscribe", "*:public", "--keep-alive", "1s")
+    return start_for_session("--token-secret-file", secret, "--anonymous-subscribe", "*:public", "--keep-alive", "1s")
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_concurrent_calls_share_their_tokens(url, monkeypatch):
             publishes = [client.publish(f"room:{number}", 1) for number in range(20)]
             return await asyncio.gather(*publishes, return_exceptions=True)
 
-    monkeypatch.setattr(_bearer, "SHARING_SECONDS", math.inf)
+    monkeypatch.setattr(_bearer, "FETCH_WAIT_SECONDS", math.inf)
     fetches = []
     assert {type(result) for result in asyncio.run(main())} == {RefusedError}
     assert len(fetches) == 2

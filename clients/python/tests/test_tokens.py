@@ -20,11 +20,13 @@ PRIVATE_KEY = Ed25519PrivateKey.generate()
 
 
 @pytest.fixture(scope="module")
-def guarded(start_shared, tmp_path_factory):
+def guarded(start_for_session, tmp_path_factory):
     secret, public = (tmp_path_factory.mktemp("keys") / name for name in ["secret", "public.pem"])
     secret.write_bytes(SECRET)
     public.write_bytes(PRIVATE_KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo))
-    return start_shared("--token-secret-file", secret, "--token-key-file", public, "--anonymous-subscribe", "public:*")
+    return start_for_session(
+        "--token-secret-file", secret, "--token-key-file", public, "--anonymous-subscribe", "public:*"
+    )
 
 
 def create_token(secret, folder, *options):

@@ -30,10 +30,10 @@ USELESS_PER_REQUEST_MAX = 2
 USELESS_MAX = 4
 
 # How long a request waits for another request's token fetch, which may be stuck, before it starts its own.
-SHARING_SECONDS = 1.0
+FETCH_WAIT_SECONDS = 1.0
 
 # How often a waiting request checks whether the other token fetch has finished, in seconds.
-SHARING_INTERVAL = 0.02
+FETCH_POLL_INTERVAL = 0.02
 
 # If the `token` function returns `None` after a token, the token is *missing*: a cache may be empty for a moment.
 # After this many seconds, the user counts as signed out.
@@ -133,7 +133,7 @@ class Token:
         self._clock = itertools.count(1)
         self._latest = Fetch(0, None)
         self._discarded: Fetch | None = None
-        self._shared_until = -math.inf
+        self._wait_for_fetch_until = -math.inf
         self._missing_since: float | None = None
         self._is_jwt = False
         self.backoff = FetchBackoff()
@@ -166,7 +166,7 @@ class Token:
             return token
 
         previous = self._latest
-        deadline = time.monotonic() + min(SHARING_SECONDS, seconds / 2)
+        deadline = time.monotonic() + min(FETCH_WAIT_SECONDS, seconds / 2)
         while True:
             latest = self._latest
             # A result of `None` is not cached: it applies only to the requests that waited for that fetch.
@@ -175,10 +175,10 @@ class Token:
             if is_usable and latest.began > requested_after:
                 return latest.token or ""
 
-            if time.monotonic() >= min(self._shared_until, deadline):
+            if time.monotonic() >= min(self._wait_for_fetch_until, deadline):
                 return await self._fetch_with_backoff(self._source, seconds)
-            await self._io.pause(SHARING_INTERVAL)
-            seconds -= SHARING_INTERVAL
+            await self._io.pause(FETCH_POLL_INTERVAL)
+            seconds -= FETCH_POLL_INTERVAL
 
     async def wait_while_missing(self, seconds: float, wait_max: float) -> str:
         """Polls the `token` function while it returns `None`, and returns the token once there is one again.
@@ -219,7 +219,7 @@ class Token:
 
     async def _fetch(self, source: Callable[[], object], seconds: float) -> str:
         began = self.tick()
-        self._shared_until = time.monotonic() + SHARING_SECONDS
+        self._wait_for_fetch_until = time.monotonic() + FETCH_WAIT_SECONDS
         try:
             result = source()
             answer = await self._io.within(seconds, result) if isinstance(result, Awaitable) else result
@@ -228,7 +228,7 @@ class Token:
             failure = "did not answer in time" if isinstance(error, TimeoutError) else f"raised {error!r}"
             raise UnavailableError("no-way", f"`token` {JWT.sub('***', failure)}") from error
         finally:
-            self._shared_until = -math.inf
+            self._wait_for_fetch_until = -math.inf
 
         token = self._validate(answer)
 

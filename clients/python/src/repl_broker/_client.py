@@ -6,6 +6,7 @@ from typing import Never, Self, Unpack, overload
 import httpx
 
 from ._backlog import Backlog
+from ._combining import Combiner
 from ._io import AsyncIO, BlockingIO, as_blocking, run
 from ._json import Codec, Encoder
 from ._members import Member, get_members, is_online
@@ -21,7 +22,6 @@ from ._response import Response, respond
 from ._revocations import lift, revoke
 from ._run import Run, RunTasks
 from ._session import Session
-from ._sharing import Sharing
 from ._subscribe import Subscription
 from ._topic_name import Id
 
@@ -62,8 +62,8 @@ class Client:
         urls = listed(url)
         self._io = BlockingIO(http, needs_tls=needs_tls(urls))
         self._session = Session(self._io, urls, token, timeout, keep_alive, Codec(encoder))
-        self._sharing = Sharing(self._session)
-        self._queues = Queues(self._session, self._sharing)
+        self._combiner = Combiner(self._session)
+        self._queues = Queues(self._session, self._combiner)
 
     def publish(
         self,
@@ -190,7 +190,7 @@ class Client:
             Exception: Any exception that the source raises.
         """
         backlog = Backlog(self._session.codec, append=append)
-        return run(pipe(self._session, self._sharing, topic, source, backlog, patience, sse=sse))
+        return run(pipe(self._session, self._combiner, topic, source, backlog, patience, sse=sse))
 
     def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
@@ -299,8 +299,8 @@ class AsyncClient:
         urls = listed(url)
         self._io = AsyncIO(http, needs_tls=needs_tls(urls))
         self._session = Session(self._io, urls, token, timeout, keep_alive, Codec(encoder))
-        self._sharing = Sharing(self._session)
-        self._queues = Queues(self._session, self._sharing)
+        self._combiner = Combiner(self._session)
+        self._queues = Queues(self._session, self._combiner)
         self._runs = RunTasks()
 
     async def publish(
@@ -354,7 +354,7 @@ class AsyncClient:
         If the call is cancelled, it ends the topic before the cancellation propagates.
         """
         backlog = Backlog(self._session.codec, append=append)
-        return await pipe(self._session, self._sharing, topic, source, backlog, patience, sse=sse)
+        return await pipe(self._session, self._combiner, topic, source, backlog, patience, sse=sse)
 
     async def response(
         self, topic: str, *, after: str | None = None, patience: float = PATIENCE
@@ -372,7 +372,7 @@ class AsyncClient:
             TypeError: The user or the id is not a non-empty string, an integer or a UUID.
             ValueError: The two are too long for a topic's name.
         """
-        return Run(self._session, self._sharing, self._queues, self._runs, prefix, user, id)
+        return Run(self._session, self._combiner, self._queues, self._runs, prefix, user, id)
 
     async def revoke(
         self,

@@ -17,12 +17,12 @@ class Connections:
     """Weak references to the network streams (sockets) that the client has used. Threads may share this object.
 
     Args:
-        is_shared: Whether the application sends its own requests with the same httpx client.
+        is_borrowed: Whether the application sends its own requests with the same httpx client.
         is_default: Whether the httpx client is this package's own, rather than from the option `http`.
     """
 
-    def __init__(self, *, is_shared: bool, is_default: bool) -> None:
-        self._is_shared = is_shared
+    def __init__(self, *, is_borrowed: bool, is_default: bool) -> None:
+        self._is_borrowed = is_borrowed
         self._is_default = is_default
         self._streams = WeakValueDictionary[int, Any]()
         self._private_pools: dict[Pool, Pool] = {}
@@ -32,13 +32,13 @@ class Connections:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
 
         httpcore can't interrupt a read of one HTTP/2 stream, so aborting a request means closing its connection. On a
-        shared connection, the application's requests would fail too. HTTP/1.1 pools can be shared, since their
+        borrowed connection, the application's requests would fail too. HTTP/1.1 pools can be borrowed, since their
         connections carry one request at a time.
 
         The default httpx client has separate pools for streams. httpcore counts busy connections against its limit for
         idle ones, so with many streams in its pool, each request would need a new connection.
         """
-        if self._is_shared:
+        if self._is_borrowed:
             return replace_pools(http, self._private_pool, uses_http2)
         return replace_pools(http, self._private_pool) if self._is_default and use == "stream" else http
 
@@ -59,7 +59,7 @@ class Connections:
 
         # If a custom transport hides its pool, there is no telling which connections the application is using.
         if not pools:
-            return [] if self._is_shared else streams
+            return [] if self._is_borrowed else streams
         return [stream for pool in pools for stream in remove_connections(pool, sender, streams)]
 
     def _private_pool(self, pool: Pool) -> Pool:

@@ -1,4 +1,4 @@
-"""Keeps a burst of publishes from opening a connection for each topic when it can't share a request."""
+"""Keeps a burst of publishes from opening a connection for each topic when they can't be combined."""
 
 import asyncio
 from collections.abc import AsyncIterator

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ._backlog import Backlog, Entry
+from ._combining import Combiner
 from ._errors import RefusedError, ReplError, is_from_broker
 from ._io import Background
 from ._messages import Acknowledgement
@@ -18,7 +19,6 @@ from ._publish import BATCH_LINES_MAX, PATIENCE, Batch, path_of
 from ._request import request
 from ._sender import Sender
 from ._session import Session, log
-from ._sharing import Sharing
 from ._source import read_into
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
@@ -28,7 +28,7 @@ PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 INTERRUPTED_PATIENCE = 3.0
 
 # How many seconds the writer collects pieces for a batch. Otherwise nearly every LLM token would need its own request.
-# A writer that joins others who are lingering ends with them, so that they share a request.
+# A writer that joins others who are lingering ends with them, so that their batches are combined.
 LINGER = 0.03
 
 # A message with more bytes than this may exceed the broker's default size limit, so it gets a request of its own.
@@ -60,9 +60,9 @@ type Outcome = PipeResult | Exception
 
 
 async def pipe(
-    session: Session, sharing: Sharing, topic: str, source: object, backlog: Backlog, patience: float, *, sse: bool
+    session: Session, combiner: Combiner, topic: str, source: object, backlog: Backlog, patience: float, *, sse: bool
 ) -> PipeResult:
-    writer = Writer(session, sharing, topic, backlog)
+    writer = Writer(session, combiner, topic, backlog)
     background = session.io.start(lambda: writer.run(patience))
 
     try:
@@ -110,12 +110,12 @@ async def _read_source(session: Session, source: object, backlog: Backlog, *, ss
 class Writer:
     """Publishes a backlog, up to its final message."""
 
-    def __init__(self, session: Session, sharing: Sharing, topic: str, backlog: Backlog) -> None:
+    def __init__(self, session: Session, combiner: Combiner, topic: str, backlog: Backlog) -> None:
         self._session = session
-        self._sharing = sharing
+        self._combiner = combiner
         self._topic = topic
         self._backlog = backlog
-        self._sender = Sender[Entry](session, sharing)
+        self._sender = Sender[Entry](session, combiner)
         # The entries that the current batch is taken from. Its retries don't add newer ones.
         self._waiting: list[Entry] = []
         self._last_seq = 0
@@ -147,7 +147,7 @@ class Writer:
 
             # If the first writer runs in a thread, it can't be cancelled, and may continue alongside its successor.
             # That causes no duplicates, since both send the same messages with the same idempotency keys.
-            successor = Writer(self._session, self._sharing, self._topic, self._backlog.copy())
+            successor = Writer(self._session, self._combiner, self._topic, self._backlog.copy())
             patience = Patience(INTERRUPTED_PATIENCE)
             with suppress(ReplError):
                 await successor._write_all(lambda: patience)
@@ -172,8 +172,8 @@ class Writer:
         try:
             while not backlog.is_closed or backlog:
                 self._session.io.closing.check()
-                # The last messages of a pipe linger only to share a request with other pipes.
-                is_due = len(backlog) >= BATCH_LINES_MAX or (backlog.is_closed and not self._sender.has_shared)
+                # The last messages of a pipe linger only to be combined with those of other pipes.
+                is_due = len(backlog) >= BATCH_LINES_MAX or (backlog.is_closed and not self._sender.has_combined)
                 await self._write_batch(patience(), 0 if is_due else LINGER)
         except RefusedError as error:
             if error.code in ("key-reused", "writer-seq-reused"):

@@ -30,13 +30,13 @@ class ProcessPools:
     def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None, *, needs_tls: bool) -> None:
         self._source = http or _default_source(httpx.Client, needs_tls=needs_tls)
         self._is_default = not http
-        self._is_shared = not callable(self._source)
+        self._is_borrowed = not callable(self._source)
         self._http = _checked(self._source() if callable(self._source) else self._source)
         # An httpx client that the application passes in may date from before a fork or gevent's monkey-patching. Assume
         # that it is as old as this package's import, so that `get` renews its pools if either has happened since.
         self._runtime = Runtime.now() if callable(self._source) else RUNTIME_AT_IMPORT
         self._is_used = False
-        self.connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
+        self.connections = Connections(is_borrowed=self._is_borrowed, is_default=self._is_default)
 
     def get(self, use: Use) -> httpx.Client:
         if self._http.is_closed:
@@ -52,12 +52,12 @@ class ProcessPools:
     def close(self) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
         if self._runtime.process == os.getpid():
-            streams = self.connections.detach(self._http, id(self)) if self._is_shared else self.connections.streams()
+            streams = self.connections.detach(self._http, id(self)) if self._is_borrowed else self.connections.streams()
             for stream in streams:
                 shut_down(stream.get_extra_info("socket"))
                 stream.close()
 
-        if not self._is_shared:
+        if not self._is_borrowed:
             self._http.close()
 
     def _renew(self, runtime: Runtime) -> None:
@@ -71,7 +71,7 @@ class ProcessPools:
 
         self._http = http
         self._runtime = runtime
-        self.connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
+        self.connections = Connections(is_borrowed=self._is_borrowed, is_default=self._is_default)
 
 
 class LoopPool(NamedTuple):
@@ -90,7 +90,7 @@ class LoopPools:
     def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None, *, needs_tls: bool) -> None:
         self._source = _checked(http) or _default_source(httpx.AsyncClient, needs_tls=needs_tls)
         self._is_default = not http
-        self._is_shared = not callable(self._source)
+        self._is_borrowed = not callable(self._source)
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
         self._process = os.getpid()
@@ -105,7 +105,7 @@ class LoopPools:
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
             http = self._for_new_loop()
-            connections = Connections(is_shared=self._is_shared, is_default=self._is_default)
+            connections = Connections(is_borrowed=self._is_borrowed, is_default=self._is_default)
             pool = self._pools[loop] = LoopPool(http, connections, self._close_with_loop(loop, http, connections))
             await anext(pool.finalizer)
 
@@ -158,7 +158,9 @@ class LoopPools:
             yield
         finally:
             # The application's own `http` stays open for the next loop.
-            resources = connections.detach(http, id(self)) if self._is_shared else [http, *connections.private_pools()]
+            resources = (
+                connections.detach(http, id(self)) if self._is_borrowed else [http, *connections.private_pools()]
+            )
             for resource in resources:
                 await resource.aclose()
             self._pools.pop(loop, None)

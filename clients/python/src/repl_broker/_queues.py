@@ -3,7 +3,7 @@
 Calls that share a topic wait in one queue, so a call for many topics merges their queues. Nothing runs in the
 background, since any event loop may close at any time. Instead, the first call of a queue sends the request, and
 includes the messages of the calls behind it. When that call returns, fails or is cancelled, the next one takes over.
-Below the queues, `_sharing` combines the batches of different topics.
+Below the queues, `_combining` combines the batches of different topics.
 """
 
 import bisect
@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
+from ._combining import Combiner
 from ._errors import ReplError, broker_refusal
 from ._io import Signal
 from ._json import iterates_over_fields
@@ -22,7 +23,6 @@ from ._patience import Patience
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch, Line, line_of, message_of, post
 from ._sender import Sender
 from ._session import Session
-from ._sharing import Sharing
 
 # How often a queued call checks whether the first call of its queue is stuck, in seconds.
 WATCH_INTERVAL = 1.0
@@ -65,9 +65,9 @@ class Queue:
 
 
 class Queues:
-    def __init__(self, session: Session, sharing: Sharing) -> None:
+    def __init__(self, session: Session, combiner: Combiner) -> None:
         self._session = session
-        self._sharing = sharing
+        self._combiner = combiner
         self._numbers = itertools.count()
         self._round = 0
         self._encoding_errors: dict[str, Exception] = {}
@@ -155,12 +155,12 @@ class Queues:
             queues = {self._queues[topic] for topic in call.topics if topic in self._queues}
             # Calls are sorted by *round*, a counter that grows whenever a call finishes. A call that can be sent at
             # once gets the current round, and one that must wait gets the next. When queues are merged, calls in flight
-            # therefore sort first, and the waiting calls behind them can share one batch.
+            # therefore sort first, and the waiting calls behind them can go in one batch.
             first_round = self._round + 1 if queues else self._round
             call.turn = first_round, next(self._numbers)
 
             if not queues:
-                self._add(call, Queue(Sender(self._session, self._sharing)))
+                self._add(call, Queue(Sender(self._session, self._combiner)))
                 return
 
             queue, *others = sorted(queues, key=lambda each: each.calls[0].turn)

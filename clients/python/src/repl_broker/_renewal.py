@@ -13,7 +13,7 @@ from ._patience import Patience
 from ._retry import is_about_token, is_expiry
 
 # How many seconds a stream waits before it fetches a new token while `RenewalLimit` throttles renewals. The pause lets
-# several streams share one fetch.
+# several streams use one fetch.
 STREAM_PAUSE = 1.0
 
 # If a stream was opened without a token because the `token` function returned `None`, it calls the function again at
@@ -115,7 +115,7 @@ class Renewal:
         self._is_limited = not limit.allows(name)
         if request.kind == "stream" and is_from_broker(failure.problem):
             return True
-        # If the rejected token is no longer cached, another request is already replacing it. Sharing the replacement
+        # If the rejected token is no longer cached, another request is already replacing it. Using the replacement
         # needs no extra fetch, so the limit doesn't apply.
         return not is_current or not self._is_limited
 

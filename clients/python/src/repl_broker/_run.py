@@ -6,6 +6,7 @@ from contextlib import aclosing, suppress
 from math import inf
 
 from ._backlog import Backlog
+from ._combining import Combiner
 from ._errors import RefusedError, ReplError
 from ._format import Format
 from ._messages import NewMessage
@@ -18,7 +19,6 @@ from ._relay import Relay
 from ._request import request
 from ._response import Response, respond
 from ._session import Session, log
-from ._sharing import Sharing
 from ._topic_name import Id, topic_name
 
 # A message that keeps a topic from ending while its writer is busy. It is the first part of a value that is never
@@ -54,10 +54,10 @@ class Run:
     """The result of `AsyncClient.run_of`. Any instance of the application can start, read or stop the run."""
 
     def __init__(
-        self, session: Session, sharing: Sharing, queues: Queues, tasks: RunTasks, prefix: str, user: Id, id: Id
+        self, session: Session, combiner: Combiner, queues: Queues, tasks: RunTasks, prefix: str, user: Id, id: Id
     ) -> None:
         self._session = session
-        self._sharing = sharing
+        self._combiner = combiner
         self._queues = queues
         self._tasks = tasks
         # The outer call escapes the colons of the inner name, which becomes a single level.
@@ -105,7 +105,7 @@ class Run:
 
     async def _write(self, backlog: Backlog, source: Callable[[], object], *, sse: bool) -> None:
         try:
-            await pipe(self._session, self._sharing, self.topic, _open(source), backlog, PIPE_PATIENCE, sse=sse)
+            await pipe(self._session, self._combiner, self.topic, _open(source), backlog, PIPE_PATIENCE, sse=sse)
         except Exception:  # noqa: BLE001 (no caller is left to raise it to)
             log.exception("the run %r has failed", self.topic)
 

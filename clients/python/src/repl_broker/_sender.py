@@ -3,35 +3,35 @@
 from collections.abc import Callable
 from contextlib import nullcontext
 
+from ._combined_request import CombinedRequest, Miss
+from ._combining import Combiner
 from ._errors import RefusedError
 from ._messages import Acknowledgement
 from ._patience import Patience, Stopwatch
 from ._permits import Permits
 from ._publish import Batch, Batcher, post_once
 from ._session import Attempts, Session
-from ._shared_request import Miss, SharedRequest
-from ._sharing import Sharing
 
 type Stored = list[Acknowledgement] | None
 """The acknowledgements of a batch, or `None` if another attempt must follow."""
 
 
 class Sender[T]:
-    """The batch size and the retry state of one queue. Only a batch's first attempt may share a request."""
+    """The batch size and the retry state of one queue. Only a batch's first attempt may be combined with others."""
 
-    def __init__(self, session: Session, sharing: Sharing) -> None:
+    def __init__(self, session: Session, combiner: Combiner) -> None:
         self._session = session
-        self._sharing = sharing
+        self._combiner = combiner
         self.batcher = Batcher()
         self._attempts: Attempts | None = None
         self._is_retrying = False
         self._permits: Permits | None = None
-        self.has_shared = False
-        """Whether the latest batch that could share a request has found one."""
+        self.has_combined = False
+        """Whether the latest batch that could be combined has found others."""
 
     @property
     def attempts(self) -> Attempts:
-        """The retry state on the queue's own route. It is created late, since most shared batches need none."""
+        """The retry state on the queue's own route. It is created late, since most combined batches need none."""
         if self._attempts is None:
             self._attempts = Attempts(self._session)
         return self._attempts
@@ -56,32 +56,32 @@ class Sender[T]:
 
         Args:
             take: Returns the batch to send now, which may be empty. It may be called repeatedly, from any thread.
-            linger: How many seconds a first attempt may wait for other queues, or `None` if it can't share a request.
+            linger: How many seconds a first attempt may wait for other queues, or `None` if it can't be combined.
         """
-        # Threads have no turn of an event loop in common, so they share requests only when they linger.
+        # Threads have no turn of an event loop in common, so their batches are combined only when they linger.
         if self._is_retrying or linger is None or not (linger or self._session.io.is_async):
             return await self._send_alone(take, patience)
 
         stopwatch = Stopwatch()
-        share = await self._sharing.send(take, patience, linger)
+        participant = await self._combiner.send(take, patience, linger)
         self.reset()
-        if share.result == []:
+        if participant.result == []:
             return []
 
-        self.has_shared = share.batch is not None
-        if isinstance(share.result, list):
+        self.has_combined = participant.batch is not None
+        if isinstance(participant.result, list):
             self.batcher.stored(is_quick=self._is_quick(stopwatch))
-            return share.result
+            return participant.result
 
-        self._permits = share.permits
-        if not (share.batch and share.flight and isinstance(share.result, Miss)):
+        self._permits = participant.permits
+        if not (participant.batch and participant.flight and isinstance(participant.result, Miss)):
             return await self._send_alone(take, patience)
-        return await self._recover(share.flight.request, share.batch, share.result, take, patience)
+        return await self._recover(participant.flight.request, participant.batch, participant.result, take, patience)
 
     async def _recover(
-        self, request: SharedRequest, batch: Batch[T], miss: Miss, take: Callable[[], Batch[T]], patience: Patience
+        self, request: CombinedRequest, batch: Batch[T], miss: Miss, take: Callable[[], Batch[T]], patience: Patience
     ) -> Stored:
-        """Backs off after a temporary failure of a shared batch, and otherwise sends the batch alone."""
+        """Backs off after a temporary failure of a combined batch, and otherwise sends the batch alone."""
         if not miss.may_be_stored:
             batch.note_no_effect()
 
@@ -92,8 +92,8 @@ class Sender[T]:
             return None
 
         acknowledgements = await self._send_alone(take, patience)
-        if acknowledgements and miss.blames_sharing:
-            self._sharing.pause(request)
+        if acknowledgements and miss.blames_combining:
+            self._combiner.pause(request)
         return acknowledgements
 
     async def _send_alone(self, take: Callable[[], Batch[T]], patience: Patience) -> Stored:

@@ -215,7 +215,7 @@ class Attempts:
         return True
 
     def adopt(self, failure: UnavailableError, url: str, started_at: float) -> None:
-        """Backs off after a temporary failure in a request that was shared with other operations."""
+        """Backs off after a temporary failure in a combined request, which also served other operations."""
         self._url = url
         self._started_at = started_at
         self._back_off(failure, Decision("retry", failover=failure.status != 429, wait=failure.retry_after))

@@ -32,14 +32,14 @@ class Miss:
     may_be_stored: bool = False
     failure: UnavailableError | None = None
     """A temporary failure, after which the batch backs off. Without one, the batch is sent again at once."""
-    blames_sharing: bool = False
-    """Whether a success on the topic's own route shows that shared requests don't work."""
+    blames_combining: bool = False
+    """Whether a success on the topic's own route shows that combined requests don't work."""
 
 
 type Result = list[Acknowledgement] | Miss
 
 
-class SharedRequest:
+class CombinedRequest:
     """Is sent once. Retries, probes and the final errors are left to the topics' own routes."""
 
     def __init__(self, session: Session, batches: Sequence[Batch[Any]]) -> None:
@@ -103,13 +103,13 @@ class SharedRequest:
             case UnavailableError(code=code) if code in CODES_WITHOUT_EFFECT:
                 return Miss()
             case UnavailableError(status=int(status)) if 400 <= status < 500:
-                return Miss(may_be_stored=is_temporary(status), blames_sharing=True)
+                return Miss(may_be_stored=is_temporary(status), blames_combining=True)
             case httpx.ConnectError():
                 self._session.nodes.failed(self.url)
                 return Miss()
             case UnavailableError() | httpx.RequestError():
                 self._session.nodes.failed(self.url)
-        return Miss(may_be_stored=True, blames_sharing=True)
+        return Miss(may_be_stored=True, blames_combining=True)
 
 
 def size_of(batch: Batch[Any]) -> int:
@@ -129,7 +129,7 @@ def _miss_of_line(result: Mapping[str, Any]) -> Miss:
     failure = UnavailableError(problem["code"], problem.get("detail", ""), problem["status"], problem, retry_after)
     if _is_worth_waiting(failure):
         return _backoff_after(failure)
-    return Miss(blames_sharing=failure.status in ACCESS_STATUSES)
+    return Miss(blames_combining=failure.status in ACCESS_STATUSES)
 
 
 def _is_worth_waiting(failure: UnavailableError) -> bool:

@@ -1,8 +1,8 @@
-"""Lets batches of different topics share a request if they are ready together.
+"""Combines batches of different topics into one request if they are ready together.
 
 Such batches form a *group*: those of one turn of an event loop, or those of the pipes that linger at the same time. A
-group never spans event loops, so a loop that is closed or blocked holds up no other. Its first member waits for the
-rest, and then starts the requests in the background, where no member's cancellation or timeout affects them.
+group never spans event loops, so a loop that is closed or blocked holds up no other. Its first participant waits for
+the rest, and then starts the requests in the background, where no participant's cancellation or timeout affects them.
 """
 
 import math
@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from ._combined_request import CombinedRequest, Miss, Result, size_of
 from ._io import Background, Signal
 from ._patience import Patience, Stopwatch
 from ._permits import Permits
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch
 from ._session import Session
-from ._shared_request import Miss, Result, SharedRequest, size_of
 
-# How many seconds sharing pauses after it has failed. The pause doubles until a shared request works again.
+# How many seconds combining pauses after it has failed. The pause doubles until a combined request works again.
 PAUSE_MIN = 5.0
 PAUSE_MAX = 300.0
 
@@ -29,26 +29,26 @@ PAUSE_MAX = 300.0
 EXTRA_LINGER_MAX = 0.02
 PIPES_PER_EXTRA_MS = 5
 
-# How many seconds a call without a retry timeout waits for a shared request. Timers can't be infinite.
+# How many seconds a call without a retry timeout waits for a combined request. Timers can't be infinite.
 WAIT_MAX = 86_400.0
 
 NOT_SENT = Miss()
 
 
 @dataclass(eq=False, slots=True)
-class Share[T]:
-    """A member of a group."""
+class Participant[T]:
+    """A participant of a group."""
 
     take: Callable[[], Batch[T]]
     patience: Patience
     seconds: float
-    """How long the member waits for a response."""
+    """How long the participant waits for a response."""
     signal: Signal
     batch: Batch[T] | None = None
-    """What `take` has returned, if the batch is in a shared request."""
+    """What `take` has returned, if the batch is in a combined request."""
     flight: Flight | None = None
     permits: Permits | None = None
-    """Limits how many members of the group use their topics' own routes at a time."""
+    """Limits how many participants of the group use their topics' own routes at a time."""
     result: Result | None = None
 
     def settle(self, result: Result) -> None:
@@ -59,46 +59,46 @@ class Share[T]:
 
 @dataclass(eq=False, slots=True)
 class Flight:
-    """A shared request in progress."""
+    """A combined request in progress."""
 
-    request: SharedRequest
-    waiting: set[Share[Any]]
+    request: CombinedRequest
+    waiting: set[Participant[Any]]
     background: Background | None = None
 
 
-class Sharing:
+class Combiner:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._pause_seconds = PAUSE_MIN
         self._paused_at = self._paused_until = -math.inf
         self._reset()
 
-    async def send[T](self, take: Callable[[], Batch[T]], patience: Patience, linger: float) -> Share[T]:
-        """Joins a group, and returns once the member has its result. A lone batch is not sent.
+    async def send[T](self, take: Callable[[], Batch[T]], patience: Patience, linger: float) -> Participant[T]:
+        """Joins a group, and returns once the participant has its result. A lone batch is not sent.
 
         Args:
-            take: Returns the batch when the group is complete. Another member's thread or task may call it.
+            take: Returns the batch when the group is complete. Another participant's thread or task may call it.
             linger: How many seconds the group stays open. With 0, it stays open for this turn of the event loop.
         """
         io = self._session.io
         seconds = patience.per_node if len(self._session.nodes) > 1 else patience.left
-        share = Share(take, patience, min(seconds, WAIT_MAX), io.signal())
+        participant = Participant(take, patience, min(seconds, WAIT_MAX), io.signal())
 
         try:
             key = io.loop, linger
-            if self._join(key, share):
-                await self._lead(key, share, linger)
-            await self._wait(share, linger)
+            if self._join(key, participant):
+                await self._lead(key, participant, linger)
+            await self._wait(participant, linger)
         except BaseException as error:
-            share.result = NOT_SENT
+            participant.result = NOT_SENT
             # `GeneratorExit` means that the garbage collector is closing this coroutine, which then must not await.
             if not isinstance(error, GeneratorExit):
-                await self._leave(share)
+                await self._leave(participant)
             raise
-        return share
+        return participant
 
-    def pause(self, request: SharedRequest) -> None:
-        """Stops sharing for a while, since `request` has failed. Requests that fail together count once."""
+    def pause(self, request: CombinedRequest) -> None:
+        """Stops combining for a while, since `request` has failed. Requests that fail together count once."""
         if request.started_at > self._paused_at:
             self._paused_at = time.monotonic()
             self._paused_until = self._paused_at + self._pause_seconds
@@ -108,20 +108,20 @@ class Sharing:
         self._process = os.getpid()
         # The lock is reentrant, since the garbage collector may close a group in a thread that holds the lock.
         self._lock = threading.RLock()
-        self._groups: dict[object, list[Share[Any]]] = {}
+        self._groups: dict[object, list[Participant[Any]]] = {}
 
-    def _join[T](self, key: object, share: Share[T]) -> bool:
-        """Returns whether the member is the first of its group."""
+    def _join[T](self, key: object, participant: Participant[T]) -> bool:
+        """Returns whether the participant is the first of its group."""
         # After a fork, the open groups belong to the parent process.
         if self._process != os.getpid():
             self._reset()
 
         with self._lock:
             group = self._groups.setdefault(key, [])
-            group.append(share)
+            group.append(participant)
             return len(group) == 1
 
-    async def _lead[T](self, key: object, share: Share[T], linger: float) -> None:
+    async def _lead[T](self, key: object, participant: Participant[T], linger: float) -> None:
         io = self._session.io
         loop = io.loop
         stopwatch = Stopwatch()
@@ -130,7 +130,7 @@ class Sharing:
             if linger and (extra := _extra_linger(len(self._groups.get(key, ())))):
                 await io.sleep(extra)
         except BaseException:
-            share.result = NOT_SENT
+            participant.result = NOT_SENT
             raise
         finally:
             with self._lock:
@@ -145,26 +145,26 @@ class Sharing:
             if io.loop is loop:
                 self._dispatch([each for each in group if each.result is None])
 
-    async def _wait[T](self, share: Share[T], linger: float) -> None:
-        while share.result is None:
-            await share.signal.wait(max(share.seconds, linger))
-            if share.result is None and (flight := share.flight):
-                share.result = flight.request.timeout()
-                if flight.waiting == {share}:
+    async def _wait[T](self, participant: Participant[T], linger: float) -> None:
+        while participant.result is None:
+            await participant.signal.wait(max(participant.seconds, linger))
+            if participant.result is None and (flight := participant.flight):
+                participant.result = flight.request.timeout()
+                if flight.waiting == {participant}:
                     self.pause(flight.request)
-                await self._leave(share)
+                await self._leave(participant)
 
-    async def _leave[T](self, share: Share[T]) -> None:
-        """Cancels the member's request if nobody else waits for it."""
-        if flight := share.flight:
-            flight.waiting.discard(share)
+    async def _leave[T](self, participant: Participant[T]) -> None:
+        """Cancels the participant's request if nobody else waits for it."""
+        if flight := participant.flight:
+            flight.waiting.discard(participant)
             if not flight.waiting and flight.background:
                 await flight.background.cancel()
 
-    def _dispatch(self, group: list[Share[Any]]) -> None:
+    def _dispatch(self, group: list[Participant[Any]]) -> None:
         permits = Permits.of_group(self._session.io, len(group))
-        for share in group:
-            share.permits = permits
+        for participant in group:
+            participant.permits = permits
 
         try:
             if len(group) > 1 and time.monotonic() >= self._paused_until:
@@ -172,20 +172,20 @@ class Sharing:
                     if len(batches) > 1:
                         self._start(batches)
         finally:
-            for share in group:
-                if not (share.flight and share.flight.background):
-                    share.settle(NOT_SENT)
+            for participant in group:
+                if not (participant.flight and participant.flight.background):
+                    participant.settle(NOT_SENT)
 
-    def _start(self, batches: dict[Share[Any], Batch[Any]]) -> None:
-        flight = Flight(SharedRequest(self._session, list(batches.values())), set(batches))
-        for share, batch in batches.items():
-            share.batch = batch
-            share.flight = flight
+    def _start(self, batches: dict[Participant[Any], Batch[Any]]) -> None:
+        flight = Flight(CombinedRequest(self._session, list(batches.values())), set(batches))
+        for participant, batch in batches.items():
+            participant.batch = batch
+            participant.flight = flight
         flight.background = self._session.io.start(lambda: self._complete(flight, batches))
 
-    async def _complete(self, flight: Flight, batches: dict[Share[Any], Batch[Any]]) -> None:
+    async def _complete(self, flight: Flight, batches: dict[Participant[Any], Batch[Any]]) -> None:
         request = flight.request
-        results = await request.send(max(batches, key=lambda share: share.seconds).patience)
+        results = await request.send(max(batches, key=lambda participant: participant.seconds).patience)
 
         # The calls may have no time left to show that their topics' own routes work.
         if request.has_timed_out:
@@ -193,8 +193,8 @@ class Sharing:
         elif _has_worked(results):
             self._pause_seconds = PAUSE_MIN
 
-        for share, result in zip(batches, results, strict=True):
-            share.settle(result)
+        for participant, result in zip(batches, results, strict=True):
+            participant.settle(result)
         # Breaks the reference cycle, which would leave every message to the garbage collector and its long pauses.
         flight.waiting.clear()
 
@@ -205,24 +205,24 @@ def _extra_linger(pipes: int) -> float:
 
 def _has_worked(results: list[Result]) -> bool:
     misses = [result for result in results if isinstance(result, Miss)]
-    return len(misses) < len(results) and not any(miss.blames_sharing for miss in misses)
+    return len(misses) < len(results) and not any(miss.blames_combining for miss in misses)
 
 
-def _pack(group: list[Share[Any]]) -> Iterator[dict[Share[Any], Batch[Any]]]:
-    """Takes the members' batches, and yields those of each request. It leaves out the batches that can't be shared."""
-    batches: dict[Share[Any], Batch[Any]] = {}
+def _pack(group: list[Participant[Any]]) -> Iterator[dict[Participant[Any], Batch[Any]]]:
+    """Takes the participants' batches, and yields those of each request, except any that can't be combined."""
+    batches: dict[Participant[Any], Batch[Any]] = {}
     topics: set[str | None] = set()
     count = size = 0
 
-    for share in group:
-        batch = share.take()
+    for participant in group:
+        batch = participant.take()
         if not batch.lines:
-            # The member waits for the next group, rather than send alone what arrives in a moment.
-            share.settle([])
+            # The participant waits for the next group, rather than send alone what arrives in a moment.
+            participant.settle([])
             continue
         # A topic that JSON can't hold must fail in its own call, and not in the one that builds the request.
         is_text = isinstance(batch.topic, str) and batch.topic.isprintable()
-        if not is_text or batch.topic in topics or share.seconds <= 0:
+        if not is_text or batch.topic in topics or participant.seconds <= 0:
             continue
 
         batch_size = size_of(batch)
@@ -231,7 +231,7 @@ def _pack(group: list[Share[Any]]) -> Iterator[dict[Share[Any], Batch[Any]]]:
             batches = {}
             count = size = 0
 
-        batches[share] = batch
+        batches[participant] = batch
         topics.add(batch.topic)
         count += len(batch.lines)
         size += batch_size

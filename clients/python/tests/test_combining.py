@@ -1,4 +1,4 @@
-"""Concurrent calls for different topics share a request, and stay independent."""
+"""Concurrent calls for different topics are combined into one request, and stay independent."""
 
 import asyncio
 import gc
@@ -15,10 +15,10 @@ import httpx
 import pytest
 from adapters import PATIENT, Blocking
 from nodes import PROGRAM, WAIT, forward, http, problem
-from repl_broker import AsyncClient, PipeResult, _permits, _sharing, sign_token
+from repl_broker import AsyncClient, PipeResult, _combining, _permits, sign_token
 from repl_broker.testing import start_broker
 
-SHARED = "/publishes"
+COMBINED = "/publishes"
 NDJSON = {"Content-Type": "application/x-ndjson"}
 
 
@@ -60,7 +60,7 @@ def outcomes(results):
 
 
 def without_the_route(request):
-    return httpx.Response(404, text="<h1>") if request.url.path == SHARED else forward(request)
+    return httpx.Response(404, text="<h1>") if request.url.path == COMBINED else forward(request)
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ def test_a_burst_is_split_at_the_limits_of_a_request(node, topic, count, each):
         node.url, lambda client: [*publishes([topic])(client), *(client.publish_batch(name, each) for name in names)]
     )
     assert [result[-1].seq for result in results[1:]] == [len(each)] * count
-    assert SHARED in proxy.paths
+    assert COMBINED in proxy.paths
     assert len(proxy.paths) == (3 if count == 3 else 2)
 
 
@@ -106,7 +106,7 @@ def test_each_topic_keeps_the_order_of_its_calls(node, names):
     proxy.run(node.url, publishes(names, "first"), calls)
     with_all = ["first", *range(11), "all", *range(11, 20)]
     assert [node.values(name) for name in names] == [with_all, with_all, ["first", *range(20)]]
-    assert proxy.paths[0] == SHARED
+    assert proxy.paths[0] == COMBINED
 
 
 def test_a_topic_that_is_forbidden_missing_or_ended_fails_alone(guarded):
@@ -117,7 +117,7 @@ def test_a_topic_that_is_forbidden_missing_or_ended_fails_alone(guarded):
         guarded.url, lambda client: [client.publish("ended", 1, end=True)], *[publishes(names)] * 2, token=token
     )
     assert outcomes(results) == [2, "forbidden", "topic-not-found", "topic-ended"]
-    assert proxy.paths.count(SHARED) == 2
+    assert proxy.paths.count(COMBINED) == 2
     assert "/topics/a" not in proxy.paths
 
 
@@ -126,13 +126,13 @@ def test_an_invalid_token_is_renewed_for_the_whole_request(guarded):
     proxy = Proxy()
     results = proxy.run(guarded.url, publishes(["b", "secret"]), token=lambda: next(tokens))
     assert outcomes(results) == [1, 1]
-    assert proxy.paths == [SHARED, SHARED]
+    assert proxy.paths == [COMBINED, COMBINED]
 
 
 @pytest.mark.parametrize(("retry_after", "outcome"), [(0, 1), (86_400, "publish-rate")], ids=["briefly", "for long"])
 def test_a_topic_that_must_wait_backs_off_alone(node, names, retry_after, outcome):
     def limit_the_first(request):
-        if request.url.path != SHARED:
+        if request.url.path != COMBINED:
             return forward(request)
         results = http.post(request.url, headers=NDJSON, content=request.content.partition(b"\n")[2]).json()["results"]
         limited = {"problem": problem("publish-rate", status=429), "retryAfter": retry_after}
@@ -147,14 +147,14 @@ def test_a_topic_that_must_wait_backs_off_alone(node, names, retry_after, outcom
 def test_a_temporary_failure_of_the_whole_request_is_the_first_attempt_of_each_call(node, names):
     proxy = Proxy(lambda _: httpx.Response(503, headers={"Retry-After": "86400"}, json=problem("no-leader")))
     assert outcomes(proxy.run(node.url, publishes(names))) == ["no-leader"] * 3
-    assert proxy.paths == [SHARED]
+    assert proxy.paths == [COMBINED]
 
 
 @pytest.mark.parametrize("response", [None, httpx.Response(200, text="<h1>"), httpx.Response(504)], ids=str)
 def test_a_lost_response_causes_no_duplicates(node, names, response):
     def lose(request):
         passed = forward(request)
-        if request.url.path != SHARED:
+        if request.url.path != COMBINED:
             return passed
         if response is None:
             raise httpx.ReadError("lost")
@@ -168,17 +168,17 @@ def test_a_lost_response_causes_no_duplicates(node, names, response):
 
 @pytest.mark.parametrize(("pause", "tries"), [(math.inf, 1), (0, 2)], ids=["during the pause", "after it"])
 def test_a_gateway_may_know_only_the_routes_of_topics(node, names, monkeypatch, pause, tries):
-    monkeypatch.setattr(_sharing, "PAUSE_MIN", pause)
+    monkeypatch.setattr(_combining, "PAUSE_MIN", pause)
     proxy = Proxy(without_the_route)
     assert outcomes(proxy.run(node.url, *[publishes(names, patience=0)] * 2)) == [2] * 3
-    assert proxy.paths.count(SHARED) == tries
+    assert proxy.paths.count(COMBINED) == tries
     assert len(proxy.paths) == tries + 6
 
 
-def test_a_burst_that_cannot_share_makes_few_requests_at_a_time(node, topic, monkeypatch):
+def test_a_burst_that_cannot_be_combined_makes_few_requests_at_a_time(node, topic, monkeypatch):
     monkeypatch.setattr(_permits, "REQUESTS_MAX", 2)
     monkeypatch.setattr(_permits, "HOLD_MAX", WAIT)
-    monkeypatch.setattr(_sharing, "PAUSE_MIN", math.inf)
+    monkeypatch.setattr(_combining, "PAUSE_MIN", math.inf)
     active, counts = set(), []
 
     async def count(request):
@@ -193,14 +193,14 @@ def test_a_burst_that_cannot_share_makes_few_requests_at_a_time(node, topic, mon
     assert max(counts) <= 2
 
 
-def test_slow_topics_do_not_stall_a_burst_that_cannot_share(node, names, monkeypatch):
+def test_slow_topics_do_not_stall_a_burst_that_cannot_be_combined(node, names, monkeypatch):
     monkeypatch.setattr(_permits, "REQUESTS_MAX", 1)
     has_last_arrived = asyncio.Event()
 
     async def hold_until_last(request):
         if request.url.path.endswith(names[-1]):
             has_last_arrived.set()
-        elif request.url.path != SHARED:
+        elif request.url.path != COMBINED:
             await has_last_arrived.wait()
         return without_the_route(request)
 
@@ -214,7 +214,7 @@ def test_a_topic_that_is_no_text_fails_only_its_own_call(node, names):
     assert outcomes([first, last]) == [1, 1]
 
 
-def test_a_shared_request_skips_a_node_that_refuses_the_connection(node, names):
+def test_a_combined_request_skips_a_node_that_refuses_the_connection(node, names):
     def refuse_first(request):
         if len(proxy.requests) == 1:
             raise httpx.ConnectError("refused")
@@ -224,7 +224,7 @@ def test_a_shared_request_skips_a_node_that_refuses_the_connection(node, names):
     urls = [node.url, node.url.replace("127.0.0.1", "localhost")]
 
     assert outcomes(proxy.run(urls, publishes(names))) == [1, 1, 1]
-    assert proxy.paths == [SHARED, SHARED]
+    assert proxy.paths == [COMBINED, COMBINED]
 
 
 @contextmanager
@@ -252,11 +252,11 @@ def test_a_permission_check_may_read_the_topic_from_the_url(start, names, monkey
         request.headers["X-Original-URI"] = request.url.path
         return forward(request)
 
-    monkeypatch.setattr(_sharing, "PAUSE_MIN", math.inf)
+    monkeypatch.setattr(_combining, "PAUSE_MIN", math.inf)
     with application() as url:
         node, proxy = start("--auth-url", url, "--auth-header", "X-Original-URI"), Proxy(with_uri)
         assert outcomes(proxy.run(node.url, *[publishes(names)] * 2, token="session")) == [2] * 3
-    assert proxy.paths.count(SHARED) == 1
+    assert proxy.paths.count(COMBINED) == 1
 
 
 class Gate:
@@ -288,7 +288,7 @@ def test_the_end_of_the_first_call_does_not_affect_the_others(node, names, end):
 
     proxy = Proxy(gate := Gate())
     assert outcomes(asyncio.run(main())) == [1, 1]
-    assert proxy.paths == [SHARED]
+    assert proxy.paths == [COMBINED]
 
 
 def test_a_request_ends_when_all_of_its_calls_are_cancelled(node, names):
@@ -322,7 +322,7 @@ def test_a_loop_that_is_closed_during_a_burst_holds_up_no_other(node, names, ite
     gc.collect()
 
 
-def test_pipes_that_share_requests_detect_a_second_writer(node, names):
+def test_combined_pipes_detect_a_second_writer(node, names):
     async def source():
         yield "mine"
         await is_answered.wait()
@@ -337,21 +337,21 @@ def test_pipes_that_share_requests_detect_a_second_writer(node, names):
     results = proxy.run(node.url, lambda client: [client.pipe(name, source()) for name in names])
     assert results == [PipeResult(stopped=True, reason="lost"), *[PipeResult(stopped=False)] * 2]
     assert [node.values(name) for name in names] == [["theirs"], ["mine", None], ["mine", None]]
-    assert proxy.paths[0] == SHARED
+    assert proxy.paths[0] == COMBINED
 
 
-def test_pipes_in_threads_share_requests(node, names):
+def test_pipes_in_threads_are_combined(node, names):
     def note(response):
-        if response.url.path == SHARED and len(response.request.content.splitlines()) == len(names):
-            has_shared.set()
+        if response.url.path == COMBINED and len(response.request.content.splitlines()) == len(names):
+            has_combined.set()
 
     def pipe(name):
         count = itertools.count()
-        client.pipe(name, (next(count) for _ in range(999) if not has_shared.wait(0.02)))
+        client.pipe(name, (next(count) for _ in range(999) if not has_combined.wait(0.02)))
         return [*range(next(count))], None
 
-    has_shared = threading.Event()
+    has_combined = threading.Event()
     with Blocking(node.url, note) as client, ThreadPoolExecutor(len(names)) as threads:
         expected = list(threads.map(pipe, names))
-    assert has_shared.is_set()
+    assert has_combined.is_set()
     assert [node.outcome(name) for name in names] == expected
