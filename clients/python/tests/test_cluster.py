@@ -31,8 +31,8 @@ def test_every_piece_arrives_once_and_in_order_while_nodes_are_killed(connect, c
 
     def pieces():
         victims = [lambda: writing.node, lambda: reading.node, lambda: leader_of(cluster)]
-        for round, victim in enumerate(victims):
-            numbers = range(100 * round, 100 * round + 100)
+        for index, victim in enumerate(victims):
+            numbers = range(100 * index, 100 * index + 100)
             yield from numbers[:50]
             node = until(victim)
             node.kill()

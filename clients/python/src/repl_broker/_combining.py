@@ -1,8 +1,9 @@
 """Combines batches of different topics into one request if they are ready together.
 
-Such batches form a *group*: those of one turn of an event loop, or those of the pipes that linger at the same time. A
-group never spans event loops, so a loop that is closed or blocked holds up no other. Its first participant waits for
-the rest, and then starts the requests in the background, where no participant's cancellation or timeout affects them.
+Such batches form a *group*: those of one iteration of an event loop, or those of the pipes that linger at the same
+time. A group never spans event loops, so a loop that is closed or blocked holds up no other. Its first participant
+waits for the rest, and then starts the requests in the background, where no participant's cancellation or timeout
+affects them.
 """
 
 import math
@@ -78,7 +79,7 @@ class Combiner:
 
         Args:
             take: Returns the batch when the group is complete. Another participant's thread or task may call it.
-            linger: How many seconds the group stays open. With 0, it stays open for this turn of the event loop.
+            linger: How many seconds the group stays open. With 0, it stays open for this iteration of the event loop.
         """
         io = self._session.io
         seconds = patience.per_node if len(self._session.nodes) > 1 else patience.left

@@ -13,7 +13,10 @@ LATE = 1.0
 
 
 def without_values(id: str) -> str:
-    """Turns an id into that of a reader without values. All topics are sent again, but not by a node that lags."""
+    """Returns the id that makes a node send the latest value of every topic again.
+
+    The id keeps its position, so a node that lags behind it first catches up, and sends no older values.
+    """
     return re.sub(r"-(\d+).*", r"-\1.\1", id)
 
 

@@ -45,12 +45,12 @@ class Call:
     """Maps each topic of the call to whether the call ends that topic."""
     patience: Patience
     signal: Signal
-    turn: tuple[int, int] = (0, 0)
-    """The call's sort key in its queue: its round (see `_enqueue`), and then a number that grows with each call."""
+    order: tuple[int, int] = (0, 0)
+    """The call's sort key in its queue: its generation (see `_enqueue`), and then its serial number."""
     queue: Queue | None = None
     is_sending: bool = False
     has_yielded: bool = False
-    """Whether the call has let calls for other topics overtake it: see `_yield_turn`."""
+    """Whether the call has let calls for other topics overtake it: see `_let_others_overtake`."""
     outcome: Outcome | None = None
 
 
@@ -69,7 +69,7 @@ class Queues:
         self._session = session
         self._combiner = combiner
         self._numbers = itertools.count()
-        self._round = 0
+        self._generation = 0
         self._encoding_errors: dict[str, Exception] = {}
         self._reset()
 
@@ -153,17 +153,17 @@ class Queues:
 
         with self._lock:
             queues = {self._queues[topic] for topic in call.topics if topic in self._queues}
-            # Calls are sorted by *round*, a counter that grows whenever a call finishes. A call that can be sent at
-            # once gets the current round, and one that must wait gets the next. When queues are merged, calls in flight
-            # therefore sort first, and the waiting calls behind them can go in one batch.
-            first_round = self._round + 1 if queues else self._round
-            call.turn = first_round, next(self._numbers)
+            # Calls are sorted by *generation*, a counter that grows whenever a call finishes. A call that can be sent
+            # at once gets the current generation, and one that must wait gets the next. When queues are merged, calls
+            # in flight therefore sort first, and the waiting calls behind them can go in one batch.
+            generation = self._generation + 1 if queues else self._generation
+            call.order = generation, next(self._numbers)
 
             if not queues:
                 self._add(call, Queue(Sender(self._session, self._combiner)))
                 return
 
-            queue, *others = sorted(queues, key=lambda each: each.calls[0].turn)
+            queue, *others = sorted(queues, key=lambda each: each.calls[0].order)
             for other in others:
                 while other.calls:
                     self._add(other.calls.pop(), queue)
@@ -174,12 +174,12 @@ class Queues:
             queue.topics[topic] = queue.topics.get(topic, 0) + 1
             self._queues[topic] = queue
         call.queue = queue
-        bisect.insort(queue.calls, call, key=lambda each: each.turn)
+        bisect.insort(queue.calls, call, key=lambda each: each.order)
         if any(call.topics.values()):
             queue.ending_calls.add(call)
 
     async def _advance(self, call: Call) -> None:
-        """Makes one attempt if it is this call's turn, and otherwise waits."""
+        """Makes one attempt if this call is the first of its queue, and otherwise waits."""
         with self._lock:
             if (queue := call.queue) is None:
                 return
@@ -221,7 +221,7 @@ class Queues:
             else:
                 # A call whose retry timeout ends before its retry fails now.
                 sender.attempts.check(first.patience)
-                self._yield_turn(first, queue)
+                self._let_others_overtake(first, queue)
 
     def _take(self, first: Call, queue: Queue) -> Batch[Call] | None:
         """The next batch of a queue, or `None` if the queue was merged into another, or `first` has its outcome."""
@@ -237,7 +237,7 @@ class Queues:
         topic = first.topic if all(call.topic == first.topic for call in calls) else None
         return Batch(topic, [line for call in calls for line in call.lines], calls)
 
-    def _yield_turn(self, first: Call, queue: Queue) -> None:
+    def _let_others_overtake(self, first: Call, queue: Queue) -> None:
         """Moves a call that must back off to the end of its queue, with the calls that must follow it.
 
         The other calls are in the queue only because a call for many topics has merged theirs with it.
@@ -247,15 +247,15 @@ class Queues:
                 return
 
             blocked = _with_successors(first, queue.calls)
-            # Two calls that both must back off would otherwise take turns without ever waiting.
+            # Two calls that both must back off would otherwise overtake each other without ever waiting.
             if all(call in blocked or call.has_yielded for call in queue.calls):
                 return
 
             first.has_yielded = True
             for call in queue.calls:
                 if call in blocked:
-                    call.turn = self._round + 1, next(self._numbers)
-            queue.calls.sort(key=lambda each: each.turn)
+                    call.order = self._generation + 1, next(self._numbers)
+            queue.calls.sort(key=lambda each: each.order)
             queue.sender.reset()
             queue.calls[0].signal.set()
 
@@ -266,7 +266,7 @@ class Queues:
         message.
         """
         with self._lock:
-            self._round += 1
+            self._generation += 1
             settling = [call]
             while settling:
                 call = settling.pop()
@@ -308,7 +308,7 @@ def _is_stuck(call: Call) -> bool:
 
 def _ends_topic_after(call: Call, earlier: Call) -> bool:
     """Whether `call` is queued behind `earlier`, and ends one of its topics."""
-    return call.turn > earlier.turn and any(call.topics.get(topic) for topic in earlier.topics)
+    return call.order > earlier.order and any(call.topics.get(topic) for topic in earlier.topics)
 
 
 def _with_successors(first: Call, calls: list[Call]) -> set[Call]:

@@ -58,7 +58,7 @@ class Sender[T]:
             take: Returns the batch to send now, which may be empty. It may be called repeatedly, from any thread.
             linger: How many seconds a first attempt may wait for other queues, or `None` if it can't be combined.
         """
-        # Threads have no turn of an event loop in common, so their batches are combined only when they linger.
+        # Threads have no event loop in common, so their batches are combined only when they linger.
         if self._is_retrying or linger is None or not (linger or self._session.io.is_async):
             return await self._send_alone(take, patience)
 

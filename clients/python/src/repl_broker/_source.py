@@ -202,7 +202,7 @@ class Reader:
 
 
 def _is_stream(value: object) -> bool:
-    """Whether a source's value is a nested stream. Anthropic's tool runner, for example, yields one for each turn."""
+    """Whether a source's value is a nested stream. Anthropic's tool runner, for example, yields one for each reply."""
     if type(value) in (str, dict):
         return False
     if _sdk.is_from_sdk(value):
