@@ -150,8 +150,7 @@ class Client:
                 time such as `"2026-11-21T23:00:00Z"` or `"10m"` (ten minutes ago).
             tail: Starts with the last `tail` messages of each topic.
             latest: Starts with the newest message of each topic, and skips to the newest ones whenever the link or your
-                loop falls behind. With the `id` of such an event in `after`, only the changes follow. It needs nodes of
-                0.10.0 or later.
+                loop falls behind. With the `id` of such an event in `after`, only the changes follow.
 
         Raises:
             RefusedError: The subscription was rejected, and retrying can't help.
