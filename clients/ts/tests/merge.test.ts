@@ -1,4 +1,4 @@
-// A shared stream resumes from the oldest cursor of its subscriptions, so its gaps don't concern all of them.
+// A merged stream resumes from the oldest cursor of its subscriptions, so its gaps don't concern all of them.
 import {expect, onTestFinished, test} from 'vitest'
 
 import {createClient, getCursor, publishAll, type Client} from '../src/index.js'

@@ -69,7 +69,7 @@ describe('the package', () => {
     ['Node.js', 'node', [], ['/publishes']],
     ['Cloudflare Workers', 'browser', ['workerd', 'worker', 'browser'], ['/publishes']],
     ["Vercel's Edge Runtime", 'browser', ['edge-light'], ['/publishes']],
-  ] as const)('shares requests only in a backend: a bundle for %s', async ([, platform, conditions, expected]) => {
+  ] as const)('combines requests only in a backend: a bundle for %s', async ([, platform, conditions, expected]) => {
     const stdin = {contents: `export {createClient} from '${name}'`, resolveDir: root}
     const options = {bundle: true, format: 'esm', write: false} as const
     const {outputFiles} = await build({...options, stdin, platform, conditions: [...conditions]})

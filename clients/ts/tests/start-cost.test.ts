@@ -22,7 +22,7 @@ function expectUnbroken(seen: readonly unknown[], seq: number): void {
   expect(seen).toEqual(seen.map((_, n) => Number(seen[0]) + n))
 }
 
-test.each(['last', 'since'])('sixty rows that start one by one with `%s` share their requests', async (kind) => {
+test.each(['last', 'since'])('sixty rows that start one by one with `%s` need few requests', async (kind) => {
   const world = new Simulation()
   const client = world.connect()
   let seq = 0

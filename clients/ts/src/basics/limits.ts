@@ -210,11 +210,11 @@ export const BATCH_CHARS_MIN = 1_000
 export const BATCH_GROWTH = 1.1
 
 /**
- * How long topics don't share requests after their own routes have stored what a shared request could not. The pause
- * doubles each time that this happens again.
+ * How long combining pauses after a combined request has timed out, or has failed where the topics' own routes work.
+ * The pause doubles each time that this happens again.
  */
-export const SHARING_PAUSE_MS_MIN = 5_000
-export const SHARING_PAUSE_MS_MAX = 300_000
+export const COMBINING_PAUSE_MS_MIN = 5_000
+export const COMBINING_PAUSE_MS_MAX = 300_000
 
 /** The default retry timeout of a publish with `latest: true`, whose value soon becomes stale. */
 export const LATEST_RETRY_TIMEOUT_MS = 2_000

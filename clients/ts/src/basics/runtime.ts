@@ -9,7 +9,7 @@ const BUN_REQUESTS_MAX = 256
 /** How many of Bun's concurrent requests are reserved for requests other than streams. */
 const BUN_REQUESTS_SPARE = 6
 
-/** Advice that is appended to warnings about subscriptions that can't share a stream well. */
+/** Advice that is appended to warnings about subscriptions that don't work well on one stream. */
 export const SEPARATE_STREAMS = ' In a server, set streamPerSubscription.'
 
 interface Runtimes {

@@ -1,2 +1,2 @@
 // What only backends need. It is apart from `runtime.ts`, which the modules behind it import.
-export {createSharing} from '../publishing/sharing.js'
+export {createCombining} from '../publishing/combining.js'

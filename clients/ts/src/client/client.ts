@@ -16,7 +16,7 @@ import {
 } from '../protocol/topic-map.js'
 import {createPublish} from '../publishing/client-publish.js'
 import type {PublishOptions} from '../publishing/outgoing-message.js'
-import type {SendShared} from '../publishing/queue.js'
+import type {SendCombined} from '../publishing/queue.js'
 import type {ApiResponse, Request} from '../requests/http.js'
 import {request} from '../requests/request.js'
 import type {ConnectionState} from '../requests/state.js'
@@ -31,7 +31,7 @@ import {
   type Subscription,
   type TopicSelection,
 } from '../subscriptions/subscription.js'
-import {createSharing} from './backend.js'
+import {createCombining} from './backend.js'
 import {createContext, type Context} from './context.js'
 import {internals} from './internals.js'
 import {CLIENT_OPTION_NAMES, type ClientOptions, type SchemalessOptions} from './options.js'
@@ -126,13 +126,13 @@ export function createClient<const SchemaMap extends Schemas>(
  */
 export function createClient<Map extends TopicMap = TopicMap>(options: SchemalessOptions): Client<Map>
 export function createClient(options: ClientOptions): Client {
-  return buildClient(options, createSharing?.())
+  return buildClient(options, createCombining?.())
 }
 
 /** @internal Creates a client that opens its own streams. */
-export function buildClient(options: ClientOptions, sendShared: SendShared | undefined): Client {
+export function buildClient(options: ClientOptions, sendCombined: SendCombined | undefined): Client {
   checkOptions('createClient', options, CLIENT_OPTION_NAMES)
-  const context = createContext(options, sendShared)
+  const context = createContext(options, sendCombined)
   return assembleClient(options, context, createTransport(context, options.streamPerSubscription))
 }
 

@@ -3,7 +3,7 @@ import {isCrossOrigin, pageOrigin} from '../basics/origin.js'
 import {withLiveConnections} from '../basics/runtime.js'
 import type {Schemas} from '../protocol/topic-map.js'
 import type {Lingerers} from '../publishing/linger.js'
-import type {PublishContext, SendShared} from '../publishing/queue.js'
+import type {PublishContext, SendCombined} from '../publishing/queue.js'
 import {createTopicOrder} from '../publishing/topic-order.js'
 import {createNeeds} from '../requests/needs.js'
 import {createNodes} from '../requests/nodes.js'
@@ -41,7 +41,7 @@ export function createContext(
     topics: schemas,
     onGap,
   }: ClientOptions,
-  sendShared?: SendShared,
+  sendCombined?: SendCombined,
 ): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
   const needs = tokenFor && createNeeds(tokenFor)
@@ -84,7 +84,7 @@ export function createContext(
     schemas,
     onGap,
     takeSlot: createTopicOrder(),
-    sendShared,
+    sendCombined,
     lingerers: new Map(),
   }
 }

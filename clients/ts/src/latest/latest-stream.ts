@@ -1,4 +1,4 @@
-// The stream that a client's subscriptions with `latest` share: see "The latest values" in docs/reference/protocol.md.
+// The one stream of a client's subscriptions with `latest`: see "The latest values" in docs/reference/protocol.md.
 import {report, runCallback} from '../basics/callbacks.js'
 import {RefusedError, type UnavailableError} from '../basics/error.js'
 import {KEEP_ALIVE_OVERDUE, LATE_MS, SHORT_LIFE_MS} from '../basics/limits.js'

@@ -15,8 +15,8 @@ export function isSameEpoch(one: Cursor, other: Cursor): boolean {
 }
 
 /**
- * Whether a message at `id` comes after `cursor`. This is the only module that looks into cursors: subscriptions that
- * share a stream must know which of them has seen more. Cursors of different epochs, or of an unknown form, have no
+ * Whether a message at `id` comes after `cursor`. This is the only module that looks into cursors: subscriptions on
+ * one stream must know which of them has seen more. Cursors of different epochs, or of an unknown form, have no
  * order; the message then counts as new, since a duplicate is better than a loss.
  */
 export function isAfter(id: Cursor, cursor: Cursor): boolean {

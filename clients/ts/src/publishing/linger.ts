@@ -14,7 +14,7 @@ export type Lingerers = Map<number | undefined, Set<Linger>>
 /** A writer's wait for more chunks. */
 export interface Linger {
   readonly over: Promise<void>
-  /** Whether the writer has no more chunks, and waits only to share the request of others. */
+  /** Whether the writer has no more chunks, and waits only to join the request of others. */
   isDone: boolean
   /** Ends the wait now. */
   end(): void
@@ -24,7 +24,7 @@ export interface Linger {
 
 /**
  * Waits for more chunks. All writers with the same `lingerMs` continue when the first of them has waited that long, so
- * that their batches share a request.
+ * that their batches are combined into one request.
  */
 export function linger(lingerers: Lingerers, lingerMs: number | undefined): Linger {
   const waiting = lingerers.get(lingerMs) ?? new Set()

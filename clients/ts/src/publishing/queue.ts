@@ -11,7 +11,7 @@ import type {TakeSlot, Slot} from './topic-order.js'
 export interface PublishContext extends RequestContext {
   readonly takeSlot: TakeSlot
   /** @internal It is unset in a page, where each topic has its own requests. */
-  readonly sendShared: SendShared | undefined
+  readonly sendCombined: SendCombined | undefined
 }
 
 /** A message to publish. */
@@ -52,7 +52,7 @@ export interface Batch<Entry> {
 
 export interface QueueOptions<Entry> {
   readonly topic: string
-  /** Without a context, the queue shares no requests with other topics. */
+  /** Without a context, the queue's requests are never combined with those of other topics. */
   readonly context: PublishContext | undefined
   /** Whether a message can be sent as this user. If it can't, `post` has to deal with it. */
   isSendable(line: Entry, user: string): boolean
@@ -69,10 +69,10 @@ export interface QueueOptions<Entry> {
 }
 
 /**
- * @internal Sends a queue's batch, first in a request that it may share with other topics, until each message has its
+ * @internal Sends a queue's batch, first in a request that may combine it with other topics, until each message has its
  * result.
  */
-export type SendShared = <Entry extends Outgoing>(
+export type SendCombined = <Entry extends Outgoing>(
   context: RequestContext,
   batch: readonly (Entry & Line)[],
   options: QueueOptions<Entry>,
@@ -82,7 +82,7 @@ export type SendShared = <Entry extends Outgoing>(
 /** @internal What a request to a topic's route has to know about an earlier attempt. It is empty if there was none. */
 export type Resend = Pick<Request, 'origin' | 'sender' | 'failure' | 'send'>
 
-/** @internal What a queue lets a shared request do with its batch. */
+/** @internal What a queue lets a combined request do with its batch. */
 export interface QueueControl<Entry> {
   acknowledge(sent: readonly Line[], acknowledgementOf: (n: number) => Acknowledgement): void
   /** Sends a batch to the topic's route. */
@@ -199,7 +199,8 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       const [first] = lines
       const earlier = first?.slot?.earlier
       if (earlier && !signal?.aborted) await abortable(signal, earlier).catch(() => {})
-      else if (context?.sendShared) await context.sendShared(context, take(lines), options, {acknowledge, send, watch})
+      else if (context?.sendCombined)
+        await context.sendCombined(context, take(lines), options, {acknowledge, send, watch})
       else await send(take(lines), {})
     }
     sending = undefined
@@ -219,7 +220,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     add(entry) {
       let resolve!: Line['resolve']
       let reject!: Line['reject']
-      // The entry itself becomes the line. Copying it would cost a fifth of a publish that shares its request.
+      // The entry itself becomes the line. Copying it would cost a fifth of a publish in a combined request.
       const line: Entry & Line = Object.assign(entry, {
         number: count++,
         isSent: false,

@@ -1,4 +1,4 @@
-// Decides which subscribers have caused the rejection of a stream that they share.
+// Decides which subscribers have caused the rejection of their stream.
 import type {RefusedError} from '../basics/error.js'
 import {forbiddenName} from '../requests/policy.js'
 import {covers, namesOf, union} from './selection.js'

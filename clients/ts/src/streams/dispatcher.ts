@@ -76,7 +76,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const ended = new Set<string>()
 
   /**
-   * Postponed reports of gaps and deletions, by subscriber and topic. A shared stream may resume before a subscriber's
+   * Postponed reports of gaps and deletions, by subscriber and topic. A merged stream may resume before a subscriber's
    * own cursor, and report losses that are too old to concern that subscriber. A report is dropped if the stream then
    * replays a message of the topic from before the cursor, and is delivered otherwise.
    */
@@ -130,7 +130,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     if (verdict !== 'restart') return verdict === 'deliver'
 
     if (start.kind === 'early') {
-      // Move every subscriber for which this stream began too early, so that they can all share one new stream.
+      // Move every subscriber for which this stream began too early, so that they can all use one new stream.
       for (const other of unsettled) {
         if (other.start?.kind === 'early' && attached.has(other)) restart(other)
       }
@@ -198,8 +198,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   /**
-   * Returns whether any subscriber has received the message. `isNew` is `false` if the subscribers that share one
-   * position already got the message from an earlier connection.
+   * Returns whether any subscriber has received the message. `isNew` is `false` if the subscribers with the
+   * common position already got the message from an earlier connection.
    */
   const dispatchMessage = (message: Message, id: Cursor, isNew: boolean): boolean => {
     const {topic, end} = message
@@ -209,7 +209,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
     let isDelivered = false
     for (const subscriber of attached.of(topic)) {
-      if (subscriber.shared && !isNew) continue
+      if (subscriber.common && !isNew) continue
       if (deliver(subscriber, message, id)) isDelivered = true
     }
     return isDelivered

@@ -2,8 +2,8 @@ import {isAfter, type Cursor} from '../protocol/cursor.js'
 import {cursorOf, type Subscriber} from './subscriber.js'
 
 /**
- * The subscribers of a stream, and how far each has got. Subscribers that are up to date are *settled*: they share one
- * position object, so a reconnect updates one object instead of each subscriber.
+ * The subscribers of a stream, and how far each has got. Subscribers that are up to date are *settled*: they use one
+ * common position, so a reconnect updates one object instead of each subscriber.
  */
 export interface Positions {
   /** Everything up to here has been dispatched. */
@@ -14,13 +14,13 @@ export interface Positions {
   add(subscriber: Subscriber): void
   /** Removes a subscriber. It keeps a copy of its position, from which it can resume on another stream. */
   delete(subscriber: Subscriber): void
-  /** Copies the shared position into a subscriber, and tracks that subscriber individually from now on. */
+  /** Copies the common position into a subscriber, and tracks that subscriber individually from now on. */
   unsettle(subscriber: Subscriber): void
-  /** Lets a subscriber use the shared position, if its own is the same. `id` is the stream's current cursor. */
+  /** Lets a subscriber use the common position, if its own is the same. `id` is the stream's current cursor. */
   settle(subscriber: Subscriber, id: Cursor): void
-  /** Records an event's arrival. Returns `false` if it is a duplicate for the subscribers with the shared position. */
+  /** Records an event's arrival. Returns `false` if it is a duplicate for the subscribers with the common position. */
   reach(id: Cursor): boolean
-  /** Advances the shared cursor, which the application reads as `subscription.cursor`. */
+  /** Advances the common cursor, which the application reads as `subscription.cursor`. */
   pass(id: Cursor): void
   /** The cursors from which the subscribers have to resume. */
   cursors(): (Cursor | undefined)[]
@@ -31,10 +31,10 @@ export interface Positions {
 export function createPositions(): Positions {
   const all = new Set<Subscriber>()
   const unsettled = new Set<Subscriber>()
-  const shared: Pick<Subscriber, 'cursor' | 'after'> = {cursor: undefined, after: undefined}
+  const common: Pick<Subscriber, 'cursor' | 'after'> = {cursor: undefined, after: undefined}
 
   /** Every position in use: the one that up-to-date subscribers share, and the individual ones of the rest. */
-  const distinct = (): (typeof shared)[] => (all.size > unsettled.size ? [shared, ...unsettled] : [...unsettled])
+  const distinct = (): (typeof common)[] => (all.size > unsettled.size ? [common, ...unsettled] : [...unsettled])
 
   const positions: Positions = {
     cursor: undefined,
@@ -50,26 +50,26 @@ export function createPositions(): Positions {
       unsettled.delete(subscriber)
     },
     unsettle(subscriber) {
-      if (subscriber.shared !== shared) return
+      if (subscriber.common !== common) return
 
       subscriber.cursor = cursorOf(subscriber)
-      subscriber.after = shared.after
-      subscriber.shared = undefined
+      subscriber.after = common.after
+      subscriber.common = undefined
       unsettled.add(subscriber)
     },
     settle(subscriber, id) {
-      if ((subscriber.after ?? id) !== (shared.after ?? id)) return
+      if ((subscriber.after ?? id) !== (common.after ?? id)) return
 
       subscriber.after = undefined
-      subscriber.shared = shared
+      subscriber.common = common
       unsettled.delete(subscriber)
     },
     reach(id) {
-      if (shared.after && isAfter(id, shared.after)) shared.after = undefined
-      return !shared.after
+      if (common.after && isAfter(id, common.after)) common.after = undefined
+      return !common.after
     },
     pass(id) {
-      shared.cursor = shared.after ?? id
+      common.cursor = common.after ?? id
     },
     cursors: () => distinct().map(({after}) => after ?? positions.cursor),
     restart(cursor) {

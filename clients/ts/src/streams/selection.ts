@@ -34,7 +34,7 @@ export type StartPosition =
   | {
       readonly since: Date
       /**
-       * @internal If set, the subscription starts on a shared stream only with others that have the same `group` value.
+       * @internal If set, the subscription starts on one stream only with others that have the same `group` value.
        */
       readonly group?: number
     }
@@ -110,7 +110,7 @@ export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof
 }
 
 /**
- * Subscriptions with the same key can start on one stream. All cursors share a key, and so do all times: the stream
+ * Subscriptions with the same key can start on one stream. All cursors have one key, and so do all times: the stream
  * begins at the oldest, and each subscription skips what comes before its own.
  */
 export function startKey(from: StartPosition): string {

@@ -137,7 +137,7 @@ export function classify(
 /** Whether a subscriber's start is so far ahead of this message that a new request is cheaper than reading on. */
 export function isFarAhead({start}: Subscriber, message: Message): boolean {
   // A subscriber with a `since` time needs its own request, which pays off only if it skips enough history. Subscribers
-  // that start `now` share one new request, which pays off unless the link is slow.
+  // that start `now` need only one new request, which pays off unless the link is slow.
   if (start?.beginsEarlier) return Date.parse(message.createdAt) < start.time - MARGIN_MS_MIN
   return start?.kind === 'early' && start.marginMs < SLOW_MARGIN_MS
 }
@@ -149,7 +149,7 @@ export function rewind(subscriber: Subscriber): void {
 
   if (start?.kind === 'tail') {
     start.kind = 'since'
-    // Round the time down, so that `{last: n}` subscriptions made at nearly the same moment can share a stream. A
+    // Round the time down, so that `{last: n}` subscriptions made at nearly the same moment can use one stream. A
     // subscriber that has received messages keeps its exact time, or it could get a gap for those very messages.
     if (!subscriber.cursor) start.roundedTime = start.time - (start.time % TOLERANCE_MS)
     subscriber.from = {since: new Date(start.time)}

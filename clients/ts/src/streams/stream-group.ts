@@ -185,7 +185,7 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
    */
   const skipAhead = (stream: Stream, message: Message): void => {
     const isAhead = (subscriber: Subscriber): boolean => {
-      const {after = message.id} = subscriber.shared ?? subscriber
+      const {after = message.id} = subscriber.common ?? subscriber
       return isAfter(after, message.id) || isFarAhead(subscriber, message)
     }
     if (!subscribersOf(stream).some((subscriber) => isAhead(subscriber) && !skippedAhead.has(subscriber))) return

@@ -14,9 +14,9 @@ export interface Subscriber {
   readonly selection: Selection
   /** Where the subscription starts. */
   from: StartPosition
-  /** Is set for the latest values, whose subscribers share a stream of their own. It ignores `from` and the cursors. */
+  /** Is set for the latest values, whose subscribers have a group of their own. It ignores `from` and the cursors. */
   readonly createOwnGroup?: CreateStreamGroup | undefined
-  /** The last cursor that this subscriber has received. `shared.cursor` may be newer: see {@link cursorOf}. */
+  /** The last cursor that this subscriber has received. `common.cursor` may be newer: see {@link cursorOf}. */
   cursor: Cursor | undefined
   /** Messages up to this cursor are skipped as duplicates. If it is unset, the subscriber is at its stream's cursor. */
   after: Cursor | undefined
@@ -26,7 +26,7 @@ export interface Subscriber {
    */
   newest?: Place
   /** The common position of the stream's up-to-date subscribers, while this subscriber is one of them. */
-  shared?: Pick<Subscriber, 'cursor' | 'after'> | undefined
+  common?: Pick<Subscriber, 'cursor' | 'after'> | undefined
   /** When `subscribe` was called. It is cleared once the stream has passed that moment. */
   start?: Start | undefined
   /**
@@ -66,12 +66,12 @@ export interface Start {
    */
   kind: 'early' | 'exact' | 'joined' | 'tail' | 'since'
   /**
-   * For the kind `since`: whether the stream begins before `time`, because it is shared with a subscriber that starts
+   * For the kind `since`: whether the stream begins before `time`, because it also serves a subscriber that starts
    * earlier. A gap on that stream may then be too old to concern this subscriber.
    */
   beginsEarlier?: boolean
   /**
-   * For the kind `since`: `time` rounded down, so that subscribers with nearly the same time can share a stream. A
+   * For the kind `since`: `time` rounded down, so that subscribers with nearly the same time can use one stream. A
    * stream that begins between the two times doesn't count as beginning earlier.
    */
   roundedTime?: number
@@ -103,7 +103,7 @@ export interface Start {
   connections: number
 }
 
-/** The streams that some subscribers share. */
+/** The streams of a set of subscribers. */
 export interface StreamGroup {
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
@@ -128,6 +128,6 @@ export type CreateStreamGroup = (
 ) => StreamGroup
 
 /** The cursor from which another subscription can continue this one. */
-export function cursorOf({cursor, shared}: Subscriber): Cursor | undefined {
-  return cursor && shared?.cursor && isAfter(shared.cursor, cursor) ? shared.cursor : cursor
+export function cursorOf({cursor, common}: Subscriber): Cursor | undefined {
+  return cursor && common?.cursor && isAfter(common.cursor, cursor) ? common.cursor : cursor
 }

@@ -20,7 +20,7 @@ export interface Transport {
   close(): void
 }
 
-/** The priority of states if subscriptions share streams: the client reports the state of its worst stream. */
+/** The priority of states if streams serve several subscriptions: the client reports the state of its worst stream. */
 const WORST_FIRST: readonly ConnectionState['kind'][] = ['denied', 'offline', 'connecting', 'catching-up', 'live']
 
 /**
@@ -70,13 +70,13 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
     for (const group of all()) group.wake(isInterrupted)
   }
 
-  /** The streams that subscribers share, by the function that has created them. */
-  const shared = new Map<CreateStreamGroup, StreamGroup>()
+  /** The groups that serve several subscribers, by the function that has created them. */
+  const commonGroups = new Map<CreateStreamGroup, StreamGroup>()
 
   const groupFor = (subscriber: Subscriber): StreamGroup => {
     const create = subscriber.createOwnGroup ?? createStreamGroup
-    const group = shared.get(create) ?? create(context, changed, refused)
-    if (!isSeparate) shared.set(create, group)
+    const group = commonGroups.get(create) ?? create(context, changed, refused)
+    if (!isSeparate) commonGroups.set(create, group)
     return group
   }
 
@@ -101,7 +101,7 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
       if (!wasSubscribed || subscribers.size > 0) return
 
       // Close the streams at once, since a subscriber that is added in this tick may be the next user's.
-      for (const group of shared.values()) group.close()
+      for (const group of commonGroups.values()) group.close()
       releaseToken()
       stopListening()
     },

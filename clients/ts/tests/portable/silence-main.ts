@@ -48,7 +48,7 @@ const ownDispatcher = {
 const custom = fetches[variant]
 const client = createClient({url, answerMs: 5_000, keepAliveMs: 2_500, ...(custom && {fetch: custom})})
 
-// Concurrent requests leave several connections in the pool. Calls of `publish` would share one request.
+// Concurrent requests leave several connections in the pool. Calls of `publish` would be combined into one request.
 await Promise.all(TOPICS.map((topic) => publishAll(client, [{topic, value: 'before'}])))
 const stream = variant === 'stream' ? client.subscribe('news') : undefined
 await stream?.ready

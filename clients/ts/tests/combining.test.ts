@@ -1,4 +1,4 @@
-// Publishes to different topics share requests, and yet stay independent.
+// Publishes to different topics are combined, and yet stay independent.
 import {once} from 'node:events'
 import {createServer} from 'node:http'
 import type {AddressInfo} from 'node:net'
@@ -6,7 +6,7 @@ import type {AddressInfo} from 'node:net'
 import {expect, onTestFinished, test} from 'vitest'
 
 import {systemClock} from '../src/basics/clock.js'
-import {SHARING_PAUSE_MS_MIN} from '../src/basics/limits.js'
+import {COMBINING_PAUSE_MS_MIN} from '../src/basics/limits.js'
 import {createClient, createPublisher, pipe, type Client, type SchemalessOptions} from '../src/index.js'
 import {stored} from './support/answers.js'
 import {startNode, until} from './support/cluster.js'
@@ -49,7 +49,7 @@ async function* chunks(...values: unknown[]) {
   yield* values
 }
 
-test('publishes of one tick share requests, and each topic keeps its order', async () => {
+test('publishes of one tick are combined, and each topic keeps its order', async () => {
   const {client, posts} = connect({url: (await startNode('--auto-create', '--max-creation-rate', '100000')).url})
   const topics = Array.from({length: 1_500}, (_, n) => `user:${n}`)
 
@@ -75,7 +75,7 @@ test('a forbidden, hidden, ended or full topic fails only its own call', async (
   expect(posts).toEqual(['/publishes'])
 })
 
-test('a topic that has to wait leaves the shared request, and has its own retry timeout', async () => {
+test('a topic that has to wait leaves the combined request, and has its own retry timeout', async () => {
   const node = await startNodeWithAuth('--max-creation-rate', '1')
   await writer(node).publish('old', 0)
   const {client, posts} = connect({url: node.url, token: sign({publish: ['**']})})
@@ -107,7 +107,7 @@ test('an abort ends only its own call, and the last one ends the request', async
   const [one, other] = [new AbortController(), new AbortController()]
   const first = client.publish('a', 1, {signal: one.signal})
   const second = client.publish('b', 1, {signal: other.signal})
-  await until('the shared request', () => held.length === 1)
+  await until('the combined request', () => held.length === 1)
 
   one.abort('first')
   await expect(first).rejects.toBe('first')
@@ -124,12 +124,12 @@ test('an abort ends only its own call, and the last one ends the request', async
   await until('the end of the request', () => held[0]?.isClosed)
 })
 
-test("a publisher's signal ends its wait for a shared request", async () => {
+test("a publisher's signal ends its wait for a combined request", async () => {
   const firewall = await startFirewall((await startNode('--auto-create')).url, ({url}) => url === '/publishes')
   const {client} = connect({url: firewall.url})
   const abort = new AbortController()
   const calls = ['a', 'b'].map((topic) => createPublisher(client, topic, {signal: abort.signal}).publish(1))
-  await until('the shared request', () => firewall.rejections === 1)
+  await until('the combined request', () => firewall.rejections === 1)
 
   abort.abort('stop')
 
@@ -164,7 +164,7 @@ test.each([200, 403, 404, 502])(
 
     const rejections = []
     for (const pauses of [0, 0.9, 1, 2.9, 3]) {
-      clock.ms = pauses * SHARING_PAUSE_MS_MIN
+      clock.ms = pauses * COMBINING_PAUSE_MS_MIN
       await publishBoth()
       rejections.push(gateway.rejections)
     }
@@ -195,7 +195,7 @@ test.each([[[]], [['lobby']]])(
   },
 )
 
-test('writers share requests, and one of them still notices another writer', async () => {
+test('the requests of writers are combined, and one of them still notices another writer', async () => {
   const {client, posts} = connect({url: (await startNode('--auto-create')).url})
   const headers = {'Content-Type': 'application/json'}
   await client.request({method: 'POST', path: '/topics/taken?writerSeq=1', headers, body: '{"value":"theirs"}'})
@@ -209,7 +209,7 @@ test('writers share requests, and one of them still notices another writer', asy
   expect(await valuesOf(client, 'taken')).toEqual(['theirs'])
 })
 
-test('a topic that only needs a new token does not pause sharing', async () => {
+test('a topic that only needs a new token does not pause combining', async () => {
   const node = await startNodeWithAuth()
   const {client, posts} = connect({url: node.url, tokenFor: ({publish}) => sign({publish, service: true})})
   await client.publish('a', 1)

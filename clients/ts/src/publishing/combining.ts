@@ -1,10 +1,10 @@
-// Lets the batches of different topics that are ready in the same tick share a request.
+// Combines the batches of different topics that are ready in the same tick into one request.
 //
-// Only a batch's first attempt is shared. Whatever that doesn't store goes to its topic's own route, with the same
-// keys. Retries, tokens and errors are therefore the same as without sharing, and no topic waits for another's retries.
+// Only a batch's first attempt is combined. Whatever that doesn't store goes to its topic's own route, with the same
+// keys. Retries, tokens and errors are therefore those of separate requests, and no topic waits for another's retries.
 import {stopwatch} from '../basics/clock.js'
 import {ReplError, UnavailableError} from '../basics/error.js'
-import {BATCH_CHARS_MAX, SHARING_PAUSE_MS_MAX, SHARING_PAUSE_MS_MIN} from '../basics/limits.js'
+import {BATCH_CHARS_MAX, COMBINING_PAUSE_MS_MAX, COMBINING_PAUSE_MS_MIN} from '../basics/limits.js'
 import {onAbort} from '../basics/signal.js'
 import type {Acknowledgement} from '../protocol/message.js'
 import {foreign, send, statusError, type Origin, type Request} from '../requests/http.js'
@@ -13,9 +13,9 @@ import {request, type Attempts} from '../requests/request.js'
 import type {RequestContext} from '../requests/request-context.js'
 import {userOf} from '../requests/token.js'
 import {BATCH_LINES_MAX} from './outgoing-message.js'
-import {withKey, type Resend, type SendShared} from './queue.js'
+import {withKey, type Resend, type SendCombined} from './queue.js'
 
-/** A topic's batch, which becomes one line of a shared request. */
+/** A topic's batch, which becomes one line of a combined request. */
 interface Offer {
   readonly topic: string
   /** The messages as JSON, with their keys. */
@@ -27,11 +27,11 @@ interface Offer {
   settle(outcome: Acknowledgement[] | Resend): void
 }
 
-/** A client's state of sharing. */
-interface Sharing {
+/** A client's next combined request, and its backoff from combining. */
+interface Combining {
   /** The group that the batches of this tick join. */
   collecting?: Group | undefined
-  /** How often in a row the topics' routes have stored what a shared request could not. */
+  /** The exponent of the backoff: how often combining has paused since a combined request last worked. */
   pauses: number
   pausedUntil: number
 }
@@ -53,15 +53,15 @@ interface LineResult {
   readonly retryAfter?: number
 }
 
-/** Where, with which token and when a shared request was sent. `url` is unset until then. */
+/** Where, with which token and when a combined request was sent. `url` is unset until then. */
 interface Attempt {
   url?: string
   token?: string | undefined
   readonly ageMs: () => number
 }
 
-export function createSharing(): SendShared {
-  const sharing: Sharing = {pauses: 0, pausedUntil: -Infinity}
+export function createCombining(): SendCombined {
+  const combining: Combining = {pauses: 0, pausedUntil: -Infinity}
 
   return async (context, batch, {topic, signal, isSendable}, queue) => {
     let open = batch.length
@@ -73,7 +73,13 @@ export function createSharing(): SendShared {
     let stopListening!: () => void
     const outcome = await new Promise<Acknowledgement[] | Resend>((settle) => {
       const messages = batch.map(withKey)
-      const withdraw = share(context, sharing, {topic, messages, writerSeq: batch[0]?.writerSeq, isValidFor, settle})
+      const withdraw = offerBatch(context, combining, {
+        topic,
+        messages,
+        writerSeq: batch[0]?.writerSeq,
+        isValidFor,
+        settle,
+      })
       queue.watch(({isSent}) => {
         if (isSent && --open === 0) withdraw()
       })
@@ -95,12 +101,13 @@ export function createSharing(): SendShared {
  * Queues a batch until the end of the tick. Returns a function that says that nobody waits for its result any more. The
  * batch is settled only with its request, or the topic's next batch could overtake it.
  */
-function share(context: RequestContext, sharing: Sharing, offer: Offer): () => void {
+function offerBatch(context: RequestContext, combining: Combining, offer: Offer): () => void {
   const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
   const hasRoom = (group: Group): boolean =>
     group.messages + offer.messages.length <= BATCH_LINES_MAX && group.chars + chars <= BATCH_CHARS_MAX
 
-  const group = sharing.collecting && hasRoom(sharing.collecting) ? sharing.collecting : openGroup(context, sharing)
+  const group =
+    combining.collecting && hasRoom(combining.collecting) ? combining.collecting : openGroup(context, combining)
   group.offers.push(offer)
   group.messages += offer.messages.length
   group.chars += chars
@@ -110,22 +117,22 @@ function share(context: RequestContext, sharing: Sharing, offer: Offer): () => v
   }
 }
 
-function openGroup(context: RequestContext, sharing: Sharing): Group {
+function openGroup(context: RequestContext, combining: Combining): Group {
   const group: Group = {offers: [], withdrawn: 0, messages: 0, chars: 0}
 
   // This avoids `queueMicrotask`, which an application's tests may have replaced with a fake timer.
   void Promise.resolve().then(() => {
-    sharing.collecting = undefined
-    const isShared = group.offers.length > 1 && context.clock.now() >= sharing.pausedUntil
-    if (isShared) void post(context, sharing, group)
+    combining.collecting = undefined
+    const isCombined = group.offers.length > 1 && context.clock.now() >= combining.pausedUntil
+    if (isCombined) void post(context, combining, group)
     else for (const offer of group.offers) offer.settle({})
   })
-  sharing.collecting = group
+  combining.collecting = group
   return group
 }
 
 /** Makes one attempt, and settles each batch. */
-async function post(context: RequestContext, sharing: Sharing, group: Group): Promise<void> {
+async function post(context: RequestContext, combining: Combining, group: Group): Promise<void> {
   const {clock, states, needs} = context
   const attempt: Attempt = {ageMs: stopwatch(clock)}
   const need = {publish: group.offers.map(({topic}) => topic)}
@@ -147,8 +154,8 @@ async function post(context: RequestContext, sharing: Sharing, group: Group): Pr
     if (!sent.every((offer, n) => isResultOf(offer, results[n]))) throw foreign(`${attempt.url}`, 200)
   } catch (error) {
     // The calls may have no time left to show that their topics' routes work.
-    if ((error as UnavailableError).code === 'timeout') pause(context, sharing)
-    const resend = resendAfter(sharing, attempt, error, !isBusyBroker(error as UnavailableError))
+    if ((error as UnavailableError).code === 'timeout') pause(context, combining)
+    const resend = resendAfter(combining, attempt, error, !isBusyBroker(error as UnavailableError))
     for (const offer of group.offers) offer.settle(resend)
     return
   } finally {
@@ -168,12 +175,12 @@ async function post(context: RequestContext, sharing: Sharing, group: Group): Pr
     // An application's permission check may need to see the topic in the URL.
     const error = statusError(problem.status ?? 0, {isBroker: true, problem, isLarge: false}, retryAfter * 1_000)
     if (isAboutToken(error)) hasWorked = false
-    offer.settle(resendAfter(sharing, attempt, error, isAboutToken(error)))
+    offer.settle(resendAfter(combining, attempt, error, isAboutToken(error)))
   })
-  if (hasWorked) sharing.pauses = 0
+  if (hasWorked) combining.pauses = 0
 }
 
-/** Sends a shared request without retries, and records that in `attempt`. */
+/** Sends a combined request without retries, and records that in `attempt`. */
 async function sendOnce(
   context: RequestContext,
   group: Group,
@@ -185,7 +192,7 @@ async function sendOnce(
   const sendAndRecord: typeof send = (context, url, token, ...rest) => {
     Object.assign(attempt, {url, token})
     return send(context, url, token, ...rest).catch((error: ReplError) => {
-      throw error.code === 'not-a-broker' ? new ReplError('rejected', 'a shared request', error) : error
+      throw error.code === 'not-a-broker' ? new ReplError('rejected', 'a combined request', error) : error
     })
   }
   const giveUp = (_: number, error: UnavailableError): never => {
@@ -211,8 +218,13 @@ function isResultOf(offer: Offer, result: LineResult | undefined): boolean {
   return result?.messages ? result.messages.length === offer.messages.length : !!result?.problem
 }
 
-/** @param mayNeedRoute Whether the failure may be due to the shared route. */
-function resendAfter(sharing: Sharing, {url, token, ageMs}: Attempt, error: unknown, mayNeedRoute: boolean): Resend {
+/** @param mayNeedRoute Whether the failure may be due to the combined route. */
+function resendAfter(
+  combining: Combining,
+  {url, token, ageMs}: Attempt,
+  error: unknown,
+  mayNeedRoute: boolean,
+): Resend {
   const {code, status = 0} = error as UnavailableError
   const sender = url && userOf(token)
   const mayBeStored = url && !(status >= 400 && status < 500)
@@ -224,7 +236,7 @@ function resendAfter(sharing: Sharing, {url, token, ageMs}: Attempt, error: unkn
   // A success at another node, or with another token, says nothing about the route.
   const sendAndCompare: typeof send = async (context, nextUrl, nextToken, ...rest) => {
     const response = await send(context, nextUrl, nextToken, ...rest)
-    if (mayNeedRoute && nextUrl === url && nextToken === token) pause(context, sharing)
+    if (mayNeedRoute && nextUrl === url && nextToken === token) pause(context, combining)
     return response
   }
   return {origin, sender, failure: counts ? {url, error} : undefined, send: sendAndCompare}
@@ -234,10 +246,10 @@ function isBusyBroker({code, response}: UnavailableError): boolean {
   return code === 'busy' && !!response?.isBroker
 }
 
-function pause({clock}: RequestContext, sharing: Sharing): void {
+function pause({clock}: RequestContext, combining: Combining): void {
   const now = clock.now()
-  if (now < sharing.pausedUntil) return
-  sharing.pausedUntil = now + Math.min(SHARING_PAUSE_MS_MIN * 2 ** sharing.pauses++, SHARING_PAUSE_MS_MAX)
+  if (now < combining.pausedUntil) return
+  combining.pausedUntil = now + Math.min(COMBINING_PAUSE_MS_MIN * 2 ** combining.pauses++, COMBINING_PAUSE_MS_MAX)
 }
 
 function lineOf({topic, messages, writerSeq}: Offer): string {
