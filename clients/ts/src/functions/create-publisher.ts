@@ -194,7 +194,7 @@ export function createPublisherQueue(
     lines,
     add,
     async flush() {
-      if (lines.size) await new Promise<void>((resolve) => flushes.push(resolve))
+      if (lines.size > 0) await new Promise<void>((resolve) => flushes.push(resolve))
       if (queue.failure) throw queue.failure.error
     },
   }

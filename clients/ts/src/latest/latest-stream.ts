@@ -77,7 +77,8 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
 
   const attempt = async (url: string, token: string | undefined, markHealthy: () => void): Promise<void> => {
     const {signal} = running as AbortController
-    if (mustStartOver || token !== lastToken) cursor &&= withoutValues(cursor)
+    const needsAllTopics = mustStartOver || token !== lastToken
+    if (cursor && needsAllTopics) cursor = withoutValues(cursor)
     mustStartOver = false
     lastToken = token
     nextNodes = []
@@ -146,9 +147,11 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
         cursor = id
         openedAt ??= onOpen()
 
-        // Listeners hear of each new state, but not of each poll.
-        const live = type === 'repl.ready' && ({kind: 'live', ...route} as const)
-        if (live && JSON.stringify(live) !== JSON.stringify(states[0])) setState(live)
+        if (type === 'repl.ready') {
+          // Listeners hear of each new state, but not of each poll.
+          const live = {kind: 'live', ...route} as const
+          if (JSON.stringify(live) !== JSON.stringify(states[0])) setState(live)
+        }
         dispatch(type, body)
 
         if (type.startsWith('repl.')) onControl(type, body, clock.now() - openedAt)
@@ -192,7 +195,10 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
   const refuse = (error: RefusedError): void => {
     const named = requested.filter(({selection}) => namesOf(selection).includes(forbiddenName(error.problem) as string))
     const added = requested.filter((subscriber) => !accepted.includes(subscriber))
-    const lost = [named, added].find(({length}) => length > 0) ?? requested
+
+    let lost = requested
+    if (named.length > 0) lost = named
+    else if (added.length > 0) lost = added
 
     settleRenewals(error.code === 'invalid-token' ? error : undefined)
     const remaining = lost.filter((subscriber) => subscribers.has(subscriber))
@@ -235,7 +241,7 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
     },
     remove(subscriber) {
       subscribers.delete(subscriber)
-      if (!subscribers.size) close()
+      if (subscribers.size === 0) close()
       else if (!covers(union([...subscribers].map(({selection}) => selection)), subscriber.selection)) reconnect()
     },
     replace(change) {

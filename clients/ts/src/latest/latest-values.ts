@@ -66,6 +66,9 @@ function createSkipping(clock: Clock): (queue: (Message | Gap)[]) => (Message | 
     if (queue.length > 0 && clock.now() - queuedAt < LATE_MS) return queue
 
     queuedAt = clock.now()
-    return [...new Map(queue.map((item) => ['topic' in item ? item.topic : item, item])).values()]
+    // A gap is its own key, so every gap stays.
+    const newest = new Map<string | Gap, Message | Gap>()
+    for (const item of queue) newest.set('topic' in item ? item.topic : item, item)
+    return [...newest.values()]
   }
 }

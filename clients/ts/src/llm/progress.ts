@@ -133,7 +133,7 @@ export function createProgress(): Progress {
   const markDone = (): void => {
     isOpen = false
     // Some providers never send a `finish_reason`. But if one choice had a reason, all choices need one.
-    if (!finished.size) unfinished.clear()
+    if (finished.size === 0) unfinished.clear()
     finished.clear()
   }
 

@@ -162,5 +162,5 @@ export function withoutHelpers(value: unknown): unknown {
  */
 export function mayBeLast({type, choices, usage}: Members): boolean {
   if (!Array.isArray(choices)) return type === 'finish-step'
-  return choices.length ? choices.every((choice) => choice?.finish_reason === undefined) : !!usage
+  return choices.length > 0 ? choices.every((choice) => choice?.finish_reason === undefined) : !!usage
 }

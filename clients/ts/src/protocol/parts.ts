@@ -58,23 +58,33 @@ export function partOf({headers = {}}: Partial<Message>): number[] {
   return number > 0 && number <= count ? [number, count] : []
 }
 
+/** The parts of a value that have arrived so far. */
+interface UnfinishedValue {
+  readonly text: string
+  readonly parts: number
+  /** The `seq` that the topic's next message must have. */
+  readonly nextSeq: number | undefined
+}
+
+const NOT_BEGUN: UnfinishedValue = {text: '', parts: 0, nextSeq: undefined}
+
 /**
  * Creates a function that reassembles split values from each topic's messages, in order. It returns an ordinary message
  * unchanged, the whole value for a last part, and nothing for other parts. It throws `piece-incomplete` at a last part
  * if earlier ones are missing.
  */
 export function createJoiner(parse: (json: string) => unknown = JSON.parse): (message: Message) => Message | undefined {
-  /** For each topic, the text and number of the parts so far, and the `seq` that its next message must have. */
-  const unfinished = new Map<string, [text: string, parts: number, seq: number]>()
+  const unfinished = new Map<string, UnfinishedValue>()
 
   return (message) => {
     const {topic, seq, value, end} = message
     const [number, count] = partOf(message)
-    const [before = '', parts = 0, expectedSeq] = number === 1 ? ['', 0, seq] : (unfinished.get(topic) ?? [])
-    const text = number ? `${before}${value}` : before
-    const isNextPart = !number || number === parts + 1
-    const isIntact = seq === expectedSeq && isNextPart && text.length <= EVENT_CHARS_MAX
+    const before = number === 1 ? {text: '', parts: 0, nextSeq: seq} : (unfinished.get(topic) ?? NOT_BEGUN)
     unfinished.delete(topic)
+
+    const text = number ? `${before.text}${value}` : before.text
+    const isNextPart = !number || number === before.parts + 1
+    const isIntact = seq === before.nextSeq && isNextPart && text.length <= EVENT_CHARS_MAX
 
     if (number && number === count) {
       const {[PART]: _, [IS_JSON]: isJson, ...headers} = message.headers
@@ -86,7 +96,7 @@ export function createJoiner(parse: (json: string) => unknown = JSON.parse): (me
       throw new ReplError('piece-incomplete', topic)
     }
 
-    if (isIntact && !end) unfinished.set(topic, [text, number ?? parts, seq + 1])
+    if (isIntact && !end) unfinished.set(topic, {text, parts: number ?? before.parts, nextSeq: seq + 1})
     return number ? undefined : message
   }
 }

@@ -112,7 +112,10 @@ export function createPublish(
         release()
       },
     })
-    if (latest) replaceOlder((destination.latest ??= new Set()), line)
+    if (latest) {
+      destination.latest ??= new Set()
+      replaceOlder(destination.latest, line)
+    }
 
     if (existing?.wait && line.isLate(existing.wait.endsAt - clock.now())) {
       line.reject(existing.wait.error)

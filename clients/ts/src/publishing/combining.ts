@@ -81,7 +81,9 @@ export function createCombining(): SendCombined {
         settle,
       })
       queue.watch(({isSent}) => {
-        if (isSent && --open === 0) withdraw()
+        if (!isSent) return
+        open--
+        if (open === 0) withdraw()
       })
       stopListening = onAbort(signal, () => {
         withdraw()
@@ -113,7 +115,8 @@ function offerBatch(context: RequestContext, combining: Combining, offer: Offer)
   group.chars += chars
 
   return () => {
-    if (++group.withdrawn === group.offers.length) group.abort?.abort()
+    group.withdrawn++
+    if (group.withdrawn === group.offers.length) group.abort?.abort()
   }
 }
 
@@ -228,7 +231,7 @@ function resendAfter(
   const {code, status = 0} = error as UnavailableError
   const sender = url && userOf(token)
   const mayBeStored = url && !(status >= 400 && status < 500)
-  const origin: Origin | undefined = mayBeStored ? [() => Math.ceil(ageMs()), sender] : undefined
+  const origin: Origin | undefined = mayBeStored ? {sentMs: () => Math.ceil(ageMs()), sender} : undefined
 
   // These failures have used up time, or ask for a wait, so they count as the first attempt on the topic's route.
   const counts = error instanceof UnavailableError && (code === 'timeout' || code === 'no-way' || isBusyBroker(error))
@@ -249,7 +252,9 @@ function isBusyBroker({code, response}: UnavailableError): boolean {
 function pause({clock}: RequestContext, combining: Combining): void {
   const now = clock.now()
   if (now < combining.pausedUntil) return
-  combining.pausedUntil = now + Math.min(COMBINING_PAUSE_MS_MIN * 2 ** combining.pauses++, COMBINING_PAUSE_MS_MAX)
+
+  combining.pausedUntil = now + Math.min(COMBINING_PAUSE_MS_MIN * 2 ** combining.pauses, COMBINING_PAUSE_MS_MAX)
+  combining.pauses++
 }
 
 function lineOf({topic, messages, writerSeq}: Offer): string {

@@ -158,7 +158,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       return content()
     }
 
-    while (open.size) {
+    while (open.size > 0) {
       sent = [...open]
       let isContentRejected = false
       const onContentRejected = (earlierAttempt: Origin | undefined): void => {
@@ -176,8 +176,8 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       } catch (error) {
         if (sent.length > 1 && isContentRejected) {
           const middle = Math.floor(sent.length / 2)
-          for (const part of [sent.slice(0, middle), sent.slice(middle), [...open]])
-            await send(part, {...resend, origin, failure})
+          const parts = [sent.slice(0, middle), sent.slice(middle), [...open]]
+          for (const part of parts) await send(part, {...resend, origin, failure})
           return
         }
 
@@ -195,7 +195,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
 
   const sendAll = async (): Promise<void> => {
     if (linger) await linger()
-    while (lines.size) {
+    while (lines.size > 0) {
       const [first] = lines
       const earlier = first?.slot?.earlier
       if (earlier && !signal?.aborted) await abortable(signal, earlier).catch(() => {})
@@ -245,7 +245,10 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       } satisfies Line)
 
       lines.add(line)
-      if (line.end) (ends ??= new Set()).add(line)
+      if (line.end) {
+        ends ??= new Set()
+        ends.add(line)
+      }
       sending ??= sendAll()
       return line
     },

@@ -90,7 +90,7 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
       for (const row of initialRows.values()) set(row)
     },
     list() {
-      if (!changed.size) return sorted
+      if (changed.size === 0) return sorted
 
       const next: Row[] = []
       let at = 0

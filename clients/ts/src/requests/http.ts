@@ -53,7 +53,10 @@ export interface Request {
 }
 
 /** @internal An earlier attempt that may have taken effect: how long ago it was sent, and as which user. */
-export type Origin = readonly [sentMs: () => number, sender: string | undefined]
+export interface Origin {
+  readonly sentMs: () => number
+  readonly sender: string | undefined
+}
 
 /** A failed attempt. It has no `url` if nothing was sent. */
 export interface Failure {
@@ -128,7 +131,9 @@ export async function send(
     if (expects) states.hasMetBroker = true
     if (expects === 'seq') states.publishes++
     if (expects === 'seq' || expects === 'messages') {
-      for (const message of [json, Object(json).messages].flat()) states.received(Object(message))
+      // The body is one acknowledgement, or has a list of acknowledgements or messages.
+      const candidates = [json, Object(json).messages].flat()
+      for (const candidate of candidates) states.received(Object(candidate))
     }
     return {status, body: json}
   }
@@ -183,13 +188,20 @@ export async function responseError(
   const isBroker = `${type}`.startsWith('urn:repl:problem:')
   states.hasMetBroker ||= isBroker
 
-  // `Retry-After` is a number of seconds, or a date.
-  const value = response.headers.get('Retry-After') ?? ''
-  const askedMs = Number(value) * 1_000 || Math.max(0, Date.parse(value) - clock.date()) || 0
+  const askedMs = parseRetryAfter(response.headers.get('Retry-After') ?? '', clock.date())
   const retryMs = isBroker ? askedMs : Math.min(askedMs, FOREIGN_RETRY_MS_MAX)
 
   const problem = isBroker ? body : {code, detail: foreignDetail(url, status)}
   return statusError(status, {isBroker, problem, isLarge: sent.length > SMALL_REQUEST_CHARS_MAX}, retryMs)
+}
+
+/** Converts a number of seconds, or a date, to a delay in milliseconds. Any other text gives 0. */
+function parseRetryAfter(text: string, now: number): number {
+  const seconds = Number(text)
+  if (seconds) return seconds * 1_000
+
+  const date = Date.parse(text)
+  return date > now ? date - now : 0
 }
 
 /** @internal */

@@ -71,7 +71,7 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   if (status === 401 && !hasMetBroker) return renewOrFail
 
   // A proxy has rejected the request. A probe shows whether it rejects all requests, or only this one.
-  if (!probes.length) return {action: 'probe'}
+  if (probes.length === 0) return {action: 'probe'}
   if (probes.includes(false)) {
     // The proxy rejects all requests, as it may during a deployment. A browser's stream keeps trying even if it has
     // never reached the broker, or the page would stay without updates until it is reloaded.

@@ -52,7 +52,7 @@ export function request(
     shrink,
     onContentRejected,
     origin,
-    sender = origin?.[1],
+    sender = origin?.sender,
     failure,
     isOfPreviousUser,
     ...init
@@ -73,7 +73,7 @@ export function request(
   const stopWatchingClose = onAbort(closing.signal, abortIfCookieIsStale)
   const stopForwarding = forwardAbort(init.signal, abort)
 
-  const ageMs = origin?.[0] ?? stopwatch(clock)
+  const ageMs = origin?.sentMs ?? stopwatch(clock)
   /** The time spent waiting after 429 responses, counted only while every attempt so far was rejected with 429. */
   let limitedMs = 0
   /**
@@ -165,7 +165,7 @@ export function request(
         const mayBeTooLarge = code === 'timeout' || status === 408 || (code === 'unreachable' && !isWrite)
         if (mayBeTooLarge) {
           timeouts++
-          Object.assign(init, shrink?.([sentMs, user]))
+          Object.assign(init, shrink?.({sentMs, sender: user}))
         }
 
         // Retries bypass the cache, because a browser caches a gateway's 301 or 410 permanently.
@@ -194,7 +194,7 @@ export function request(
     method,
     failure,
     key: () => need.publish?.join() ?? path.replace(/\?.*/, ''),
-    onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? [sentMs, user] : undefined),
+    onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? {sentMs, sender: user} : undefined),
     signal,
   })
 

@@ -145,7 +145,10 @@ export function createTokenProvider(
     if (pending) return pending
 
     // A `token` function that throws synchronously clears `pending` before `fetchToken` returns.
-    const fetched = new Promise<string>((...settle) => ([resolve, reject] = settle))
+    const fetched = new Promise<string>((onResolve, onReject) => {
+      resolve = onResolve
+      reject = onReject
+    })
     pending = fetched
     void fetchToken(why)
     return fetched

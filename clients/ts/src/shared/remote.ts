@@ -71,7 +71,7 @@ export function createHubTransport(
   /** Waits for the token, connects to the hub if necessary, and sends it any pending refresh and new subscriptions. */
   const sync = (): void => {
     syncing?.abort()
-    if (!subscribers.size) return
+    if (subscribers.size === 0) return
     syncing = new AbortController()
     const {signal} = syncing
 
@@ -129,7 +129,7 @@ export function createHubTransport(
     // Disconnect only after this tick, because a page that navigates subscribes again at once. If this tab owns the
     // shared stream, disconnecting would interrupt the other tabs too.
     queueMicrotask(() => {
-      if (subscribers.size) return
+      if (subscribers.size > 0) return
       leave()
       settleRenewals()
       if (states.state.kind !== 'denied') states.set({kind: 'idle'})
@@ -164,7 +164,7 @@ export function createHubTransport(
 
   const resolveOption = async (what: 'url' | 'token', reason: string | undefined, need: Need): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
-    if (!subscribers.size) throw new Error('the tab is leaving')
+    if (subscribers.size === 0) throw new Error('the tab is leaving')
 
     // Reuse the current token for the hub's first request, or if the backend names a new user in every token. Each user
     // has their own hub, so fetching more such tokens would make the tab switch hubs forever.
@@ -228,7 +228,7 @@ export function createHubTransport(
     },
     add(subscriber) {
       subscriber.start = createStart(context, subscriber)
-      if (!subscribers.size) releaseToken = tokens.hold(true)
+      if (subscribers.size === 0) releaseToken = tokens.hold(true)
       untriedUsers = 0
 
       lastSubscriptionId++
@@ -243,7 +243,7 @@ export function createHubTransport(
       post({kind: 'remove', at: subscriptionId})
       drop(subscriptionId)
     },
-    renewed: () => (subscribers.size ? [new Promise((resolve) => renewals.push(resolve))] : []),
+    renewed: () => (subscribers.size > 0 ? [new Promise((resolve) => renewals.push(resolve))] : []),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriptionId, subscriber] of subscribers) {

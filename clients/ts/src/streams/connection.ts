@@ -129,8 +129,8 @@ export function connect(
     if (!cursor) {
       const time = Date.parse(`${response.headers.get('Repl-Time')}`) || 0
       const pause = sink.response?.({time, receivedAt: clock.now(), roundTripMs: elapsedMs()})
-      // How far the broker's clock is ahead of this machine's.
-      context.states.aheadMs = Date.parse(`${response.headers.get('Date')}`) + DATE_ERROR_MS - clock.date() || 0
+      const date = Date.parse(`${response.headers.get('Date')}`)
+      context.states.aheadMs = Number.isNaN(date) ? 0 : date + DATE_ERROR_MS - clock.date()
       if (pause) await pause
     }
 

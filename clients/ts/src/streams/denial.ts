@@ -37,7 +37,7 @@ export function createDenial(clock: Clock): Denial {
 
       // There is no diagnosis if the application's `token` or `url` function failed, which says nothing about the
       // gateway.
-      if (!diagnosis || !deadlines.size) denial.clear()
+      if (!diagnosis || deadlines.size === 0) denial.clear()
       return Infinity
     },
     clear() {

@@ -92,7 +92,9 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
   const defer = (subscriber: Subscriber, topic: string, report: () => void): void => {
     const held = deferred.get(subscriber) ?? new Map<string, (() => void)[]>()
-    deferred.set(subscriber, held.set(topic, [...(held.get(topic) ?? []), report]))
+    const earlier = held.get(topic) ?? []
+    held.set(topic, [...earlier, report])
+    deferred.set(subscriber, held)
   }
 
   /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
@@ -186,7 +188,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     const newest = subscriber.from === 'now' && subscriber.start?.newest
     // A lagging node may still send messages that the client had seen before `subscribe` was called. Skip them.
     if (newest && isSameEpoch(newest.id, id) && isAfter(newest.id, subscriber.after ?? id)) {
-      subscriber.cursor = subscriber.after = newest.id
+      subscriber.cursor = newest.id
+      subscriber.after = newest.id
       subscriber.newest = newest
     }
 
@@ -391,7 +394,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     },
     drained() {
       for (const subscriber of congested) if (!subscriber.drained()) congested.delete(subscriber)
-      return congested.size ? Promise.all([...congested].map((subscriber) => subscriber.drained())) : undefined
+      return congested.size > 0 ? Promise.all([...congested].map((subscriber) => subscriber.drained())) : undefined
     },
   }
   return dispatcher

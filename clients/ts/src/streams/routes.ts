@@ -25,12 +25,12 @@ export function createRoutes(): Routes {
   let nextRank = 0
 
   const update = (subscriber: Subscriber, change: 'add' | 'delete'): void => {
-    if (cache.size) cache.clear()
+    if (cache.size > 0) cache.clear()
     for (const list of LISTS) {
       for (const name of subscriber.selection[list]) {
         const subscribers = index[list].get(name) ?? new Set()
         subscribers[change](subscriber)
-        if (subscribers.size) index[list].set(name, subscribers)
+        if (subscribers.size > 0) index[list].set(name, subscribers)
         else index[list].delete(name)
       }
     }

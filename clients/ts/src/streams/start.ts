@@ -30,7 +30,7 @@ export function createStart(
   const {last, isWindow, since} = fieldsOf(from)
   const isTail = last !== undefined && !isWindow
   const dependsOnTime = from === 'now' || isTail || since
-  const hasTopics = selection.topics[0] || selection.patterns[0]
+  const hasTopics = selection.topics.length > 0 || selection.patterns.length > 0
   if (!dependsOnTime || !hasTopics) return undefined
 
   const calledAt = clock.now() - delayMs

@@ -54,10 +54,14 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
   const reconcile = (): void => {
     isScheduled = false
     for (const subscriber of added) assign(subscriber)
-    for (const stream of streams) if (!stream.positions.all.size) disband(stream)
-    if (hasStreamChanged) for (const subscriber of waiting) assign(subscriber)
+    for (const stream of streams) {
+      if (stream.positions.all.size === 0) disband(stream)
+    }
+    if (hasStreamChanged) {
+      for (const subscriber of waiting) assign(subscriber)
+    }
     hasStreamChanged = false
-    if (replacement?.replaces.every(({positions}) => !positions.all.size)) dropReplacement()
+    if (replacement?.replaces.every(({positions}) => positions.all.size === 0)) dropReplacement()
 
     replaceLiveStreams()
 
@@ -314,7 +318,7 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
         context.states.warn(error.message)
       }
 
-      const isLast = !streams.size && !added.size && !waiting.size
+      const isLast = streams.size === 0 && added.size === 0 && waiting.size === 0
       onRefusal(lost, error, isLast)
       if (lost.length === 0) settleRenewals(error.code === 'invalid-token' ? error : undefined)
     },

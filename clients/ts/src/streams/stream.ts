@@ -415,7 +415,10 @@ export function openStream(
 
         // Keep the dispatcher that has more subscribers, and move the other one's into it, which is less work.
         let smaller = replaced.dispatcher
-        if (smaller.positions.all.size > stream.positions.all.size) [smaller, dispatcher] = [dispatcher, smaller]
+        if (smaller.positions.all.size > stream.positions.all.size) {
+          smaller = dispatcher
+          dispatcher = replaced.dispatcher
+        }
         for (const subscriber of smaller.positions.all) {
           smaller.remove(subscriber)
           subscriber.after ??= smaller.positions.cursor

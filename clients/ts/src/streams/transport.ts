@@ -48,7 +48,7 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
     for (const state of before) ranked[order.indexOf(state.kind)]?.delete(state)
     for (const state of now) ranked[order.indexOf(state.kind)]?.add(state)
 
-    const [state] = ranked.find((states) => states.size) ?? []
+    const [state] = ranked.find((states) => states.size > 0) ?? []
     if (state) states.set(state)
     else if (states.state.kind !== 'denied') states.set({kind: 'idle'})
   }
@@ -83,7 +83,7 @@ export function createTransport(context: StreamContext, isSeparate?: boolean): T
   const transport: Transport = {
     add(subscriber) {
       subscriber.start ??= createStart(context, subscriber)
-      if (!subscribers.size) {
+      if (subscribers.size === 0) {
         releaseToken = tokens.hold(true)
         stopListening = wakeups.listen(wakeUp)
       }

@@ -53,7 +53,8 @@ export function fetchWithXhr(
 
   const abort = (): void => {
     // The client's own abort is no error. During the last `readystatechange`, it doesn't even prevent `load`.
-    xhr.onload = xhr.onabort = null
+    xhr.onload = null
+    xhr.onabort = null
     xhr.abort()
   }
 
@@ -83,12 +84,15 @@ export function fetchWithXhr(
       resolve({status: xhr.status, headers: parseHeaders(xhr.getAllResponseHeaders()), body} as Response)
     }
     xhr.onload = () => controller.close()
-    // The browser aborts the request when the user presses Stop.
-    xhr.onerror = xhr.onabort = () => {
+
+    const fail = (): void => {
       const error = new TypeError('Load failed')
       reject(error)
       controller.error(error)
     }
+    xhr.onerror = fail
+    // The browser aborts the request when the user presses Stop.
+    xhr.onabort = fail
     onAbort(signal, abort)
 
     xhr.open('GET', url)

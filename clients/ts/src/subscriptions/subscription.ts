@@ -121,9 +121,8 @@ export function subscribe(
     onError = report,
     onGap = context.onGap ?? (handler && warn),
   } = options
-  const {topics = [], match = []} =
-    typeof target === 'object' && 'match' in target ? target : {topics: [target as string].flat()}
-  const isOneTopic = [topics].flat().length === 1 && !match.length
+  const {topics, patterns} = listsOf(target)
+  const isOneTopic = topics.length === 1 && patterns.length === 0
   /** The topics for which `onEnd` was called. The broker reports their end again after each reconnect. */
   const endedTopics = new Set<string>()
   const join = createJoiner()
@@ -163,8 +162,8 @@ export function subscribe(
 
   const subscriber: Subscriber = {
     selection: {
-      topics: [topics].flat(),
-      patterns: [match].flat(),
+      topics,
+      patterns,
       presence: watch?.presence ?? [],
       users: watch?.users ?? [],
     },
@@ -289,7 +288,8 @@ export function subscribe(
         if (skipOutdated) queue = skipOutdated(queue)
         const [first] = queue
         if (first && 'reason' in first) {
-          await (gapCheck ??= checkGap(first))
+          gapCheck ??= checkGap(first)
+          await gapCheck
           continue
         }
         if (first) {
@@ -348,6 +348,14 @@ export function subscribe(
     reason: () => endReason,
     [Symbol.asyncIterator]: () => iterator,
   }
+}
+
+function listsOf(target: TopicSelection): Pick<Selection, 'topics' | 'patterns'> {
+  const hasPatterns = typeof target === 'object' && 'match' in target
+  if (!hasPatterns) return {topics: [target].flat(), patterns: []}
+
+  const {topics = [], match = []} = target
+  return {topics: [topics].flat(), patterns: [match].flat()}
 }
 
 function warn(gap: Gap): void {
