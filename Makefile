@@ -214,15 +214,13 @@ bench-released: ## Compare today's release build with that of FROM under stress,
 	"$(TARGET)/release/repl-bench" released --old "$(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl)" \
 		$(if $(PROGRAM),--repl "$(PROGRAM)") $(addprefix --situations=,$(SITUATIONS)) $(addprefix --seed=,$(SEED)) $(ARGS)
 
-# Existing programs: make bench-clients OLD_PROGRAM=path/to/repl PROGRAM=path/to/repl. A part: ARGS="sign responses --language python".
+# An existing program: make bench-clients PROGRAM=path/to/repl. A part: ARGS="sign responses --language python".
 bench-clients: ## Compare the CPU time of the clients with that of their peers, and fail if a required figure is missed (4 minutes)
 	bench/peers/install nats redis
-	$(if $(OLD_PROGRAM),,tests/verify/build-revision $(FROM) $(TARGET)/bench-released release)
 	$(if $(PROGRAM),,$(CARGO) build --release --locked --bin repl)
-	bench/clients/install $(FROM) "$(TARGET)/bench-clients"
-	"$(TARGET)/bench-clients/current/venv/bin/python" bench/clients/main.py --installed "$(TARGET)/bench-clients" \
-		--program "$(abspath $(or $(PROGRAM),$(TARGET)/release/repl))" --nats-server "$(TARGET)/peers/bin/nats-server" \
-		--old-program "$(abspath $(or $(OLD_PROGRAM),$(TARGET)/bench-released/release/repl))" $(ARGS)
+	bench/clients/install "$(TARGET)/bench-clients"
+	"$(TARGET)/bench-clients/project/venv/bin/python" bench/clients/main.py --installed "$(TARGET)/bench-clients" \
+		--program "$(abspath $(or $(PROGRAM),$(TARGET)/release/repl))" --nats-server "$(TARGET)/peers/bin/nats-server" $(ARGS)
 
 bench-production: ## Compare with other brokers under browser workloads only: TLS, HTTP/2, tokens, a topic for each user (7 minutes)
 	-bench/peers/install nchan centrifugo

@@ -62,8 +62,8 @@ class Bench(ExitStack):
 
 
 class Worker:
-    def __init__(self, bench: Bench, language: str, job: str, clients: str = "current", **settings: object) -> None:
-        project = bench.options.installed.resolve() / clients
+    def __init__(self, bench: Bench, language: str, job: str, **settings: object) -> None:
+        project = bench.options.installed.resolve() / "project"
         command = {
             "typescript": ["node", HERE / f"typescript/{job}.js"],
             "python": [project / "venv/bin/python", HERE / f"python/{job.replace('-', '_')}.py"],

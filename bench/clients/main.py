@@ -20,7 +20,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("jobs", nargs="*", metavar="JOB", help=f"default: all of {', '.join(JOBS)}")
     parser.add_argument("--language", choices=[*LANGUAGES, "go"], help="leave out the other clients")
-    for name in ["--program", "--old-program", "--nats-server", "--installed"]:
+    for name in ["--program", "--nats-server", "--installed"]:
         parser.add_argument(name, type=Path, required=True)
     options = parser.parse_args()
     if unknown := set(options.jobs) - set(JOBS):

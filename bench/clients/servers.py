@@ -15,16 +15,16 @@ import nats
 import redis
 from repl_broker import Client
 
-from bench import HERE, Bench, Figures, Side, Worker, cpu_us, expect
+from bench import HERE, Bench, Figures, Side, Worker, expect
 
 START_SECONDS_MAX = 30
 
 
 class Node:
-    def __init__(self, bench: Bench, *flags: object, program: Path | None = None) -> None:
+    def __init__(self, bench: Bench, *flags: object) -> None:
         folder = bench.new_folder()
         self.process = bench.start(
-            program or bench.options.program,
+            bench.options.program,
             *["--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--log-level=error", "--auto-create"],
             *["--max-creation-rate=1000000", "--max-messages=100000", "--max-bytes=1GiB"],
             *["--data-dir", folder / "data", "--ready-file", folder / "ready", *flags],
@@ -95,16 +95,14 @@ class Redis:
 
 
 def storing(worker: Worker, server: Node | Nats | Redis, count: int) -> Side:
-    """A side whose rounds store `count` messages. Its figures are the CPU times for each message."""
+    """A side whose rounds store `count` messages. Its figure is the worker's CPU time for each message."""
 
     def side(name: str) -> Figures:
         stored = server.stored()
-        server_before = cpu_us(server.process)
         cpu, _ = worker.round(name)
-        server_cpu = cpu_us(server.process) - server_before
 
         expect(server.stored() - stored, count)
-        return {"cpu": cpu / count, "server": server_cpu / count}
+        return {"cpu": cpu / count}
 
     return side
 
