@@ -6,7 +6,7 @@ import {problem} from './support/mock-server.js'
 
 const TOKEN_LIFE_SECONDS = 10
 
-const EXPIRED = problem({code: 'invalid-token', detail: 'The token has expired.'})
+const EXPIRED = problem({code: 'invalid-token', reason: 'expired'})
 
 /** Makes one request. Each attempt takes the next of `transitSeconds` to reach the broker, which then checks its token. */
 async function requestSlowly(transitSeconds: number[]): Promise<unknown> {

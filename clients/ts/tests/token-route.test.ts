@@ -6,13 +6,13 @@ import {problem} from './support/mock-server.js'
 import {ROUND_TRIP_MS, Simulation} from './support/simulation.js'
 
 describe('a subscription whose token has expired', () => {
-  function subscribe(world: Simulation, token: TokenSource) {
+  function subscribe(world: Simulation, token: TokenSource, members: object = {reason: 'expired'}) {
     const client = world.connect({
       token,
       async fetch(url, init) {
         const isExpired = new Headers(init?.headers).get('Authorization') === 'Bearer expired'
         if (!isExpired) return world.network.fetch(url, init)
-        const body = problem({code: 'invalid-token', detail: 'The token has expired.'})
+        const body = problem({code: 'invalid-token', ...members})
         return {status: 401, headers: new Headers(), text: async () => JSON.stringify(body)} as Response
       },
     })
@@ -41,6 +41,22 @@ describe('a subscription whose token has expired', () => {
   ])('ends at once if %s', async (_, token) => {
     const world = new Simulation()
     const rejection = expect(subscribe(world, token).ready).rejects.toMatchObject({code: 'invalid-token'})
+    expect(await world.measure(rejection)).toBeLessThanOrEqual(ROUND_TRIP_MS)
+  })
+
+  test.each([
+    ['the reason `expired`', {reason: 'expired', detail: 'Any words.'}],
+    ['no reason, as from a node of 0.10.0', {detail: 'Any words.'}],
+  ])('waits for a new one if the rejection has %s', async (_, members) => {
+    const world = new Simulation()
+    const {ready} = subscribe(world, () => (world.clock.now() < 10_000 ? 'expired' : world.sign()), members)
+    expect(await world.measure(ready)).toBeGreaterThanOrEqual(10_000)
+  })
+
+  test('ends at once if the rejection has another reason, whatever its words', async () => {
+    const world = new Simulation()
+    const {ready} = subscribe(world, () => 'expired', {reason: 'signature', detail: 'The token has expired.'})
+    const rejection = expect(ready).rejects.toMatchObject({code: 'invalid-token', problem: {reason: 'signature'}})
     expect(await world.measure(rejection)).toBeLessThanOrEqual(ROUND_TRIP_MS)
   })
 

@@ -1,4 +1,4 @@
-import type {RefusedError, UnavailableError} from '../basics/error.js'
+import type {UnavailableError} from '../basics/error.js'
 
 /** `batch`: messages from separate calls, which the client has put together. `publish`: any other publish. */
 export type RequestKind = 'publish' | 'batch' | 'stream' | 'other'
@@ -106,11 +106,15 @@ export function isAboutToken({status, response}: UnavailableError): boolean {
 }
 
 /**
- * Whether the broker says that the token has expired. This reads the message, because expiry has no error code of its
- * own, and the device's clock may be wrong.
+ * Whether the broker may have rejected the token for its expiry. The token's own `exp` can't show that, since the
+ * device's clock may be wrong. A node of 0.10.0 names no `reason`: a wrong yes then delays a subscription's error by
+ * some seconds, while a wrong no would end the subscriptions of a device that has just woken.
  */
-export function isExpiry({code, message}: RefusedError): boolean {
-  return code === 'invalid-token' && message.includes('has expired')
+export function isExpiry({response}: UnavailableError): boolean {
+  if (!response?.isBroker) return false
+
+  const {code, reason} = response.problem
+  return code === 'invalid-token' && (reason === 'expired' || reason === undefined)
 }
 
 /** The topic or pattern for which the broker has rejected a stream's credentials, if its problem document names one. */

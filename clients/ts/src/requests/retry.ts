@@ -153,7 +153,7 @@ export async function retry<T>(context: RequestContext, operation: Operation<T>)
       continue
     }
 
-    const expiryWaitMs = action === 'fail' && refusal && isExpiry(refusal) ? renewal.expiryWaitMs() : undefined
+    const expiryWaitMs = action === 'fail' && isExpiry(error) ? renewal.expiryWaitMs() : undefined
     if (expiryWaitMs !== undefined) {
       const {generation} = tokens
       await pause(expiryWaitMs, unavailable('no-way', '`token`', refusal), {url, expiry: refusal})

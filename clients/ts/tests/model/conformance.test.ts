@@ -111,6 +111,9 @@ const CASES: Record<string, (session: Session) => Promise<void>> = {
 
     session.signIn({subscribe: ['chat']}, -600)
     for (const path of ['/sse?topic=chat', '/sse', '/cursor', '/livez', '/readyz']) await session.request(path)
+
+    session.useToken('forged')
+    await session.request('/sse?topic=chat')
   },
 
   async 'a pattern that the token allows in part'(session) {

@@ -72,7 +72,7 @@ export function respond(
 }
 
 /** With a `code`, the broker's problem document. */
-export function problem(members: {code?: string; detail?: string}): object {
+export function problem(members: {code?: string; reason?: string; detail?: string}): object {
   return members.code ? {type: `urn:repl:problem:${members.code}`, ...members} : members
 }
 

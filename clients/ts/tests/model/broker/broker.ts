@@ -39,9 +39,9 @@ export class Broker {
     const {authorization} = request.headers
     if (!authorization) return sendProblem(response, 401, 'unauthenticated')
     const claims = decodeToken(authorization)
-    if (!claims) return sendProblem(response, 401, 'invalid-token')
+    if (!claims) return sendProblem(response, 401, 'invalid-token', {reason: 'malformed'})
     if (claims.exp * 1_000 <= this.clock.date()) {
-      return sendProblem(response, 401, 'invalid-token', {detail: 'The token has expired.'})
+      return sendProblem(response, 401, 'invalid-token', {reason: 'expired'})
     }
 
     if (pathname === '/sse') return this.#serveStream(request, claims, response)

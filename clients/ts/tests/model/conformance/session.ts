@@ -5,7 +5,7 @@ import type {Claims} from '../broker/token.js'
 import type {Target} from './targets.js'
 
 /** The members of a response that the model leaves out, since the client decides nothing by them. */
-const IGNORED_MEMBERS = ['title', 'parameter', 'traceId']
+const IGNORED_MEMBERS = ['title', 'detail', 'parameter', 'traceId']
 
 interface OpenStream {
   /** Records the events up to the first that contains a text, and returns that one. */
@@ -31,6 +31,10 @@ export class Session {
 
   signIn(permissions: Claims['repl'], seconds = 600): void {
     this.#token = sign(permissions, {seconds})
+  }
+
+  useToken(token: string): void {
+    this.#token = token
   }
 
   async request(path: string, init?: RequestInit): Promise<unknown> {
@@ -124,8 +128,6 @@ export class Session {
 }
 
 function withSortedMembers(name: string, value: unknown): unknown {
-  // Only these words tell an expired token from another invalid one.
-  if (name === 'detail') return /has expired/.exec(`${value}`)?.[0]
   if (IGNORED_MEMBERS.includes(name)) return undefined
   const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
   return isObject ? Object.fromEntries(Object.entries(value).sort()) : value
