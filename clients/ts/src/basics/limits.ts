@@ -76,6 +76,9 @@ export const MERGE_PAUSE_MS = 30_000
  */
 export const REPLACEMENT_TIMEOUT_MS = 2_000
 
+/** The broker's limit on the topics, patterns, presence and users of one stream, together. */
+export const SELECTORS_MAX = 256
+
 /** A gap names at most this many topics, and leaves out the others. */
 export const GAP_TOPICS_MAX = 100
 

@@ -1,4 +1,5 @@
 import {RefusedError, type ReplError, type UnavailableError} from '../basics/error.js'
+import {parseJson} from '../basics/json.js'
 import {checkOptions} from '../basics/known-options.js'
 import {abortable, sleep} from '../basics/signal.js'
 import type {Client} from '../client/client.js'
@@ -332,7 +333,8 @@ function watchForWriter(
 
   /** Only the first event matters, since the main connection delivers the messages. */
   const event = ({type, data}: StreamEvent): void => {
-    if (raw && type === 'error' && data.includes('"reason":"idle"')) onMissing()
+    const isIdle = type === 'error' && Object(parseJson(data)).error?.reason === 'idle'
+    if (raw && isIdle) onMissing()
     stop()
   }
 

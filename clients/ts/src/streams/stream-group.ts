@@ -1,14 +1,20 @@
 import type {RefusedError, UnavailableError} from '../basics/error.js'
-import {REPLACEMENT_TIMEOUT_MS, KEEP_ALIVE_OVERDUE, MERGE_PAUSE_MS, STREAMS_MAX} from '../basics/limits.js'
+import {
+  KEEP_ALIVE_OVERDUE,
+  MERGE_PAUSE_MS,
+  REPLACEMENT_TIMEOUT_MS,
+  SELECTORS_MAX,
+  STREAMS_MAX,
+} from '../basics/limits.js'
 import {SEPARATE_STREAMS} from '../basics/runtime.js'
 import {isAfter, isSameEpoch} from '../protocol/cursor.js'
 import type {Message} from '../protocol/message.js'
 import type {ConnectionState} from '../requests/state.js'
 import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
 import {createDenial} from './denial.js'
-import {startKey} from './selection.js'
+import {LISTS, startKey} from './selection.js'
 import {isFarAhead, rewind} from './start.js'
-import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
+import {isCurrent, isLive, openStream, type Refusal, type Stream, type StreamOwner} from './stream.js'
 import type {CreateStreamGroup, Subscriber} from './subscriber.js'
 
 /**
@@ -309,10 +315,7 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
         if (lost.length === 0) return
       }
 
-      // The broker's limit of 256 topics has no error code, so match its message. A proxy may reject the long URL
-      // first.
-      const hasTooManyTopics = error.message.includes('256 of') || error.status === 414
-      if (hasTooManyTopics) {
+      if (hasTooManyTopics(refusal)) {
         error.message += SEPARATE_STREAMS
         // A rejected merge ends no subscription, so only this warning explains why later subscribers wait for a stream.
         context.states.warn(error.message)
@@ -357,6 +360,12 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
       resumeMerging()
     },
   }
+}
+
+/** Whether the broker has rejected a stream that selects too much, or a proxy has rejected its long URL first. */
+function hasTooManyTopics({error, selection}: Refusal): boolean {
+  const selectors = LISTS.flatMap((list) => selection[list])
+  return error.status === 414 || (error.code === 'invalid-query' && selectors.length > SELECTORS_MAX)
 }
 
 /** Whether a stream is offline for lack of a token or an address. */
