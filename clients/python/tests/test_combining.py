@@ -84,7 +84,7 @@ def test_a_lone_publish_takes_the_route_of_its_topic(node, topic):
     assert proxy.paths == [f"/topics/{topic}"]
 
 
-@pytest.mark.parametrize(("count", "each"), [(3, [1] * 600), (80, ["x" * 60_000])], ids=["messages", "bytes"])
+@pytest.mark.parametrize(("count", "each"), [(3, [1] * 600), (40, ["é" * 30_000])], ids=["messages", "bytes"])
 def test_a_burst_is_split_at_the_limits_of_a_request(node, topic, count, each):
     proxy, names = Proxy(), [f"{topic}:{n}" for n in range(count)]
     results = proxy.run(
@@ -92,7 +92,18 @@ def test_a_burst_is_split_at_the_limits_of_a_request(node, topic, count, each):
     )
     assert [result[-1].seq for result in results[1:]] == [len(each)] * count
     assert COMBINED in proxy.paths
-    assert len(proxy.paths) == (3 if count == 3 else 2)
+    assert len(proxy.paths) == 3
+    assert max(len(request.content) for request in proxy.requests) <= 1_000_000
+
+
+def test_a_batch_that_is_too_large_to_be_combined_takes_the_route_of_its_topic(node, topic, names):
+    def calls(client):
+        return [*publishes(names)(client), client.publish_batch(topic, ["x" * 60_000] * 17)]
+
+    proxy = Proxy()
+    *small, large = proxy.run(node.url, calls)
+    assert outcomes([*small, large[-1]]) == [1, 1, 1, 17]
+    assert sorted(proxy.paths) == [COMBINED, f"/topics/{topic}"]
 
 
 def test_each_topic_keeps_the_order_of_its_calls(node, names):

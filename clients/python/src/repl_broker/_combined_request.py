@@ -18,6 +18,9 @@ from ._session import CODES_WITHOUT_EFFECT, Attempts, Session
 
 PATH = "/publishes"
 
+# The largest body of a combined request, in all clients. It is below nginx's default limit of 1 MiB.
+COMBINED_BYTES_MAX = 1_000_000
+
 # An upper bound on what a batch's line adds to its messages and its topic: punctuation, `ageMs` and `writerSeq`.
 ENVELOPE_BYTES = 100
 

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ._combined_request import CombinedRequest, Miss, Result, size_of
+from ._combined_request import COMBINED_BYTES_MAX, CombinedRequest, Miss, Result, size_of
 from ._io import Background, Signal
 from ._patience import Patience, Stopwatch
 from ._permits import Permits
-from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batch
+from ._publish import BATCH_LINES_MAX, Batch
 from ._session import Session
 
 # How many seconds combining pauses after it has failed. The pause doubles until a combined request works again.
@@ -227,7 +227,7 @@ def _pack(group: list[Participant[Any]]) -> Iterator[dict[Participant[Any], Batc
             continue
 
         batch_size = size_of(batch)
-        if count + len(batch.lines) > BATCH_LINES_MAX or size + batch_size > BATCH_BYTES_MAX:
+        if count + len(batch.lines) > BATCH_LINES_MAX or size + batch_size > COMBINED_BYTES_MAX:
             yield batches
             batches = {}
             count = size = 0
