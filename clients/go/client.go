@@ -6,18 +6,18 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/url"
-	"strings"
-	"sync/atomic"
 	"time"
 )
 
-// requestsMax bounds a client's concurrent requests other than streams, and so its connections.
-const requestsMax = 64
+const (
+	defaultTimeout   = 10 * time.Second
+	defaultKeepAlive = 15 * time.Second
+
+	// requestsMax bounds a client's concurrent requests other than streams, and so its connections.
+	requestsMax = 64
+)
 
 // Config has the settings of a [Client]. Only URLs is required.
 type Config struct {
@@ -41,18 +41,19 @@ type Config struct {
 // Its methods retry temporary failures until their context ends. If the context has no deadline, all but
 // [Client.Subscribe] give up after 30 seconds, not counting waits for the broker's rate limit.
 type Client struct {
-	config   Config
-	urls     []*url.URL
-	http     http.Client
-	tokens   tokenCache
-	combiner combiner
-	permits  chan struct{}
-	lifetime context.Context
-	close    context.CancelCauseFunc
+	config    Config
+	addresses *addressRing
+	transport *transport
+	tokens    *tokenCache
+	combiner  *combiner
+	permits   semaphore // Each request other than a stream holds one.
 
-	node                    atomic.Int64 // The index of the URL in use.
-	hasMetBroker            atomic.Bool  // Once the broker has answered, the URLs are known to be right.
-	acknowledged, delivered highWaterMark
+	lifetime    context.Context // Ends with ErrClosed.
+	endLifetime context.CancelCauseFunc
+
+	// The newest messages that this client has published and delivered. A subscription that starts now skips them.
+	acknowledged highWaterMark
+	delivered    highWaterMark
 }
 
 // New returns a client, which connects when it is first used.
@@ -60,62 +61,38 @@ func New(config Config) (*Client, error) {
 	if len(config.URLs) == 0 || config.Timeout < 0 || config.KeepAlive < 0 {
 		return nil, errors.New("repl: Config needs URLs, and durations that aren't negative")
 	}
-	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
-	config.KeepAlive = cmp.Or(config.KeepAlive, 15*time.Second)
+	config.Timeout = cmp.Or(config.Timeout, defaultTimeout)
+	config.KeepAlive = cmp.Or(config.KeepAlive, defaultKeepAlive)
 
-	c := &Client{config: config, permits: make(chan struct{}, requestsMax)}
-	for i, text := range config.URLs {
-		base, err := url.Parse(strings.TrimRight(strings.TrimSpace(text), "/"))
-		if err != nil || base.Scheme != "http" && base.Scheme != "https" || base.Host == "" || strings.ContainsAny(text, "?#") {
-			return nil, fmt.Errorf("repl: Config.URLs[%d] must have the form http://host:port or https://host/path", i)
-		}
-		c.urls = append(c.urls, base)
+	addresses, err := newAddressRing(config.URLs)
+	if err != nil {
+		return nil, err
 	}
 
-	c.lifetime, c.close = context.WithCancelCause(context.Background())
-	c.tokens = tokenCache{source: config.Token, timeout: config.Timeout, fetchLock: make(chan struct{}, 1)}
-	c.http = *cmp.Or(config.HTTPClient, &http.Client{Transport: &http.Transport{
-		DialContext:         c.dial,
-		Proxy:               http.ProxyFromEnvironment,
-		TLSHandshakeTimeout: config.Timeout,
-		ForceAttemptHTTP2:   true,
-		HTTP2:               &http.HTTP2Config{SendPingTimeout: config.Timeout, PingTimeout: config.Timeout},
-		MaxIdleConnsPerHost: requestsMax,
-		IdleConnTimeout:     time.Minute,
-		DisableCompression:  true, // A proxy that compresses a stream also buffers it.
-	}})
-	c.http.Timeout = 0
-	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	lifetime, endLifetime := context.WithCancelCause(context.Background())
+	c := &Client{
+		config:      config,
+		addresses:   addresses,
+		transport:   newTransport(lifetime, config),
+		tokens:      newTokenCache(config.Token, config.Timeout),
+		permits:     newSemaphore(requestsMax),
+		lifetime:    lifetime,
+		endLifetime: endLifetime,
+	}
+	c.combiner = &combiner{send: c.postCombined}
 	return c, nil
 }
 
 // Close ends all calls and subscriptions with [ErrClosed], and closes the client's connections.
 func (c *Client) Close() {
-	c.close(ErrClosed)
-	c.closeIdleConnections()
+	c.endLifetime(ErrClosed)
+	c.transport.closeIdleConnections()
 }
 
-func (c *Client) closeIdleConnections() {
-	if c.config.HTTPClient == nil {
-		c.http.CloseIdleConnections()
+// logger looks the default up each time, since a program may set it after it has created the client.
+func (c *Client) logger() *slog.Logger {
+	if c.config.Logger != nil {
+		return c.config.Logger
 	}
-}
-
-// dial returns a connection that ends with the client, even if it is in use then.
-func (c *Client) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: c.config.Timeout}).DialContext(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	return &ownedConn{conn, context.AfterFunc(c.lifetime, func() { conn.Close() })}, nil
-}
-
-type ownedConn struct {
-	net.Conn
-	disown func() bool
-}
-
-func (c *ownedConn) Close() error {
-	c.disown()
-	return c.Conn.Close()
+	return slog.Default()
 }

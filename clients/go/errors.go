@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"strings"
 	"time"
 )
@@ -24,9 +25,20 @@ const (
 	ErrTopicEnded    Code = "topic-ended"
 	ErrTopicExists   Code = "topic-exists"
 	ErrTopicNotFound Code = "topic-not-found"
+)
 
-	codeEnded       Code = "ended"
-	codeNoToken     Code = "no-way"
+// The codes of the broker that the client acts on.
+const (
+	codeInvalidToken     Code = "invalid-token"
+	codeInvalidTopicName Code = "invalid-topic-name"
+	codePublishRate      Code = "publish-rate"
+	codeTicketsFull      Code = "tickets-full"
+)
+
+// The codes of failures that the broker has not reported. Users see their texts, which are the same in all clients.
+const (
+	codeStreamEnded Code = "ended"
+	codeTokenFailed Code = "no-way"
 	codeNotABroker  Code = "not-a-broker"
 	codeTimeout     Code = "timeout"
 	codeUnreachable Code = "unreachable"
@@ -41,8 +53,8 @@ type Error struct {
 	Status int    `json:"status"` // 0 if there was no response.
 	Line   int    `json:"line"`   // Which message of a batch was rejected, counted from 1.
 
-	isFromBroker bool
-	retryAfter   time.Duration
+	isFromBroker bool          // Whether the broker has sent it as a problem document.
+	retryAfter   time.Duration // The least wait before the request goes to the same address again.
 	cause        error
 }
 
@@ -50,20 +62,45 @@ func (e *Error) Error() string        { return string(e.Code) + ": " + e.Detail 
 func (e *Error) Is(target error) bool { return target == e.Code }
 func (e *Error) Unwrap() error        { return e.cause }
 
-// isTemporary reports whether the same request may succeed later. What is full stays so until somebody frees it.
+// isTemporary reports whether the same request may succeed later.
 func (e *Error) isTemporary() bool {
-	isFull := strings.HasSuffix(string(e.Code), "-full") && e.Code != "tickets-full"
-	return !isFull && (e.Status < 400 || e.Status >= 500 || e.Status == 408 || e.Status == 425 || e.Status == 429)
+	// What is full stays so until somebody frees it. Only tickets expire by themselves.
+	if strings.HasSuffix(string(e.Code), "-full") && e.Code != codeTicketsFull {
+		return false
+	}
+
+	switch e.Status {
+	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+		return true
+	default:
+		return e.Status < 400 || e.Status >= 500
+	}
 }
 
 // isAboutToken reports whether another token might help. A topic that a token has no access to is not found.
 func (e *Error) isAboutToken() bool {
-	return e.Status == 401 || e.Status == 403 || e.Code == ErrTopicNotFound
+	return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || e.Code == ErrTopicNotFound
 }
 
-func (e *Error) mayHaveTakenEffect() bool {
-	network, ok := errors.AsType[*net.OpError](e.cause)
-	return e.isTemporary() && e.Code != "publish-rate" && !(ok && network.Op == "dial")
+// isExpiry reports whether the broker has rejected the token as expired. Expiry has no code of its own.
+func (e *Error) isExpiry() bool {
+	return e.Code == codeInvalidToken && strings.Contains(e.Detail, "has expired")
+}
+
+// mayHaveTakenEffect reports whether the broker may have carried out a request that it has not confirmed. Only an
+// [*Error] can rule that out.
+func mayHaveTakenEffect(err error) bool {
+	failure, ok := errors.AsType[*Error](err)
+	if !ok {
+		return true
+	}
+	if !failure.isTemporary() || failure.Code == codePublishRate {
+		return false
+	}
+
+	networkErr, ok := errors.AsType[*net.OpError](failure.cause)
+	wasNeverSent := ok && networkErr.Op == "dial"
+	return !wasNeverSent
 }
 
 // A GapError reports that a subscription has missed messages. The subscription goes on if its loop does.

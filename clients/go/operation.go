@@ -3,185 +3,214 @@ package repl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
-	"math"
-	"slices"
-	"strings"
+	"net/http"
 	"time"
 )
 
-const (
-	retryTimeout = 30 * time.Second // Limits a call whose context has no deadline.
-	expiryGrace  = 15 * time.Second // How long a stream keeps asking while Config.Token returns expired tokens.
-)
-
-// An operation is a call's series of attempts: which node each goes to, with which token, and when.
+// An operation is the series of attempts of one call, or of one loop over a subscription. It carries out the retry
+// policy: where each attempt goes, with which token, and when. Only one goroutine uses it.
 type operation struct {
-	*Client
-	caller, ctx context.Context // ctx also ends at Close and with giveUp.
-	isStream    bool
-	giveUp      *time.Timer   // Ends a request whose context has no deadline.
-	nodeTimeout time.Duration // Keeps one silent node from using up a deadline.
-
-	// These are of the latest attempt.
-	url          int64 // An index of urls.
-	token        string
-	tokenAt      int64 // How many token fetches had begun.
-	requestBytes int
-
-	keepsURL       bool  // Whether the next attempt goes to url, whichever the client uses.
-	staleFetches   int64 // The next attempt needs a token from a later fetch.
-	firstRenewalAt time.Time
-	failure        *Error
-
-	failures, timeouts, rejections, renewals int
+	client   *Client
+	kind     operationKind
+	scope    *scope
+	timeouts timeouts
+	route    route
+	renewal  renewal
+	history  history
+	latest   attempt
 }
 
-// run repeats send until it succeeds or is rejected, or the call is interrupted. A stream has no calledAt.
-func (c *Client) run(caller context.Context, calledAt time.Time, send func(*operation) *Error) error {
-	ctx, cancel := context.WithCancelCause(caller)
-	defer cancel(nil)
-	defer context.AfterFunc(c.lifetime, func() { cancel(ErrClosed) })()
+type operationKind int
 
-	o := &operation{Client: c, caller: caller, ctx: ctx, isStream: calledAt.IsZero(), nodeTimeout: math.MaxInt64}
-	if deadline, ok := ctx.Deadline(); ok && len(c.urls) > 1 {
-		o.nodeTimeout = time.Until(deadline) / 2
-	} else if !ok && !o.isStream {
-		o.giveUp = time.AfterFunc(retryTimeout-time.Since(calledAt), func() { cancel(context.DeadlineExceeded) })
-		defer o.giveUp.Stop()
+const (
+	kindCall   operationKind = iota // Needs a permit for each attempt, and may give up.
+	kindStream                      // Lasts as long as its context.
+)
+
+// A history has the failures of an operation since it began, or since its stream last made progress.
+type history struct {
+	lastFailure error
+	backoffs    int
+	timeouts    int
+	rejections  int // How many rejections in a row came from a proxy, while a probe reached the broker.
+}
+
+// call runs the operation of a call that begins now.
+func (c *Client) call(ctx context.Context, send func(*attempt) error) error {
+	o := c.newCall(ctx, time.Now())
+	defer o.release()
+	return o.run(send)
+}
+
+// newCall returns the operation of a call, which the caller must release.
+func (c *Client) newCall(ctx context.Context, calledAt time.Time) *operation {
+	o := c.newOperation(ctx, kindCall)
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
+		o.scope.startRetryTimeout(calledAt)
 	}
+	return o
+}
 
+// newOperation returns an operation without a retry timeout, which the caller must release.
+func (c *Client) newOperation(ctx context.Context, kind operationKind) *operation {
+	return &operation{
+		client:   c,
+		kind:     kind,
+		scope:    newScope(ctx, c.lifetime),
+		timeouts: newTimeouts(ctx, c.config.Timeout, len(c.addresses.all)),
+		route:    newRoute(c.addresses),
+		renewal:  renewal{tokens: c.tokens},
+	}
+}
+
+func (o *operation) release() {
+	o.scope.release()
+}
+
+// run repeats send until it succeeds or is rejected, or the operation is interrupted. An [*Error] from send goes to the
+// retry policy, and any other error is final.
+func (o *operation) run(send func(*attempt) error) error {
 	for {
-		failure := o.attempt(send)
-		if failure == nil {
+		if err := o.interruption(); err != nil {
+			return err
+		}
+
+		err := o.try(send)
+		if err == nil {
 			return nil
 		}
-		if err := o.recover(failure); err != nil {
+		if err := o.prepareRetry(err); err != nil {
 			return err
 		}
 	}
 }
 
-// attempt gets a token, a permit and a node, and then calls send.
-func (o *operation) attempt(send func(*operation) *Error) (failure *Error) {
-	if o.interruption() != nil {
-		return o.timeout()
-	}
-	if o.token, failure = o.tokens.get(o.ctx, o.staleFetches); failure != nil {
-		return failure
-	}
-	if !o.isStream {
-		select {
-		case o.permits <- struct{}{}:
-			defer func() { <-o.permits }()
-		case <-o.ctx.Done():
-			return o.timeout()
-		}
-	}
-	if !o.keepsURL {
-		o.url = o.node.Load()
-	}
-	o.keepsURL, o.tokenAt = false, o.tokens.fetches.Load()
-	return send(o)
+// noteProgress forgets all failures, since the stream has delivered an event.
+func (o *operation) noteProgress() {
+	o.history = history{}
+	o.renewal.resetCount()
 }
 
-// recover carries out the retry policy. It returns nil when the next attempt is due.
-func (o *operation) recover(failure *Error) error {
-	s := situation{o.requestBytes, o.hasMetBroker.Load(), failure.isAboutToken() && o.canRenew(failure), nil, o.rejections}
-	next, failover := decide(failure, s)
-	for ; next == probe; next, failover = decide(failure, s) {
-		s.probes = append(s.probes, o.probe())
-	}
-	// An attempt that was cut short says less than the one before it.
-	if err := o.interruption(); err != nil && o.failure != nil {
-		return fmt.Errorf("%w: %w", err, o.failure)
-	} else if err != nil {
+// try gets a token, a permit and an address, and then calls send.
+func (o *operation) try(send func(*attempt) error) error {
+	ctx := o.scope.ctx
+	token, err := o.client.tokens.get(ctx, o.renewal.staleFetches)
+	if err != nil {
 		return err
 	}
-	if next == fail {
-		return fmt.Errorf("%w: %w", ErrRejected, failure)
+
+	if o.kind == kindCall {
+		if err := o.client.permits.acquire(ctx); err != nil {
+			return err
+		}
+		defer o.client.permits.release()
 	}
 
-	o.failure = failure
-	if s.newToken {
-		o.renewToken()
+	o.latest = attempt{
+		client:          o.client,
+		ctx:             ctx,
+		address:         o.route.choose(),
+		token:           token,
+		fetchesBegun:    o.client.tokens.fetchesBegun.Load(),
+		timeouts:        o.timeouts,
+		earlierTimeouts: o.history.timeouts,
 	}
-	if next == retry {
-		o.rejections++
-		if !slices.Equal(s.probes, []bool{true}) || failure.Status == 401 {
-			o.rejections = 0
-		}
-		o.backOff(failure, failover)
+	return send(&o.latest)
+}
+
+// prepareRetry returns nil when the attempt after a failed one is due, or else the error of the operation.
+func (o *operation) prepareRetry(attemptErr error) error {
+	failure, ok := errors.AsType[*Error](attemptErr)
+	if !ok {
+		return cmp.Or(o.interruption(), attemptErr)
+	}
+
+	s := situation{
+		requestBytes: o.latest.requestBytes,
+		hasMetBroker: o.client.addresses.hasMetBroker.Load(),
+		canRenew:     o.renewal.mayHelp(&o.latest, failure, o.kind),
+		rejections:   o.history.rejections,
+	}
+	next := decide(failure, s)
+	for next.action == actionProbe {
+		s.probes = append(s.probes, o.latest.probe())
+		next = decide(failure, s)
+	}
+
+	// An attempt that was cut short says less than the one before it, so its failure is not recorded.
+	if err := o.interruption(); err != nil {
+		return err
+	}
+	if next.action == actionFail {
+		return fmt.Errorf("%w: %w", ErrRejected, failure)
+	}
+	o.history.lastFailure = failure
+
+	if s.canRenew {
+		o.renewal.renew(&o.latest)
+	}
+	if next.action == actionRetry {
+		o.history.countRejection(failure, s.probes)
+		o.backOff(failure, next)
 	}
 	return nil
 }
 
-// backOff chooses the node of the next attempt, and waits.
-func (o *operation) backOff(failure *Error, failover bool) {
-	host, wait := o.host(), backoff(o.failures)
-	if failover {
-		o.failOver()
-	} else if failure.Code == codeEnded {
-		o.url, o.keepsURL = o.nextURL(), true
+// backOff chooses the address of the next attempt, and waits.
+func (o *operation) backOff(failure *Error, next decision) {
+	failedHost := o.route.address.host
+	if next.failover {
+		o.route.failOver()
+	} else if failure.Code == codeStreamEnded {
+		o.route.pinNext()
 	}
-	// Retry-After doesn't concern another node, unless that has failed too.
-	if !failover && !o.keepsURL || o.failures+1 >= len(o.urls) {
+
+	// Retry-After doesn't concern another address, unless that has failed too.
+	wait := backoff(o.history.backoffs)
+	changesAddress := next.failover || o.route.isPinned
+	haveAllFailed := o.history.backoffs+1 >= len(o.client.addresses.all)
+	if !changesAddress || haveAllFailed {
 		wait = max(wait, failure.retryAfter)
 	}
-	if failure.Code == codeTimeout {
+
+	switch failure.Code {
+	case codeTimeout:
 		wait = 0 // The timeout was wait enough.
-		o.timeouts++
-	} else if failure.Code == "publish-rate" && o.giveUp != nil {
-		o.giveUp.Reset(wait + retryTimeout)
+		o.history.timeouts++
+	case codePublishRate:
+		o.scope.restartRetryTimeout(wait)
 	}
 
+	// A single failure is routine: a node is restarted, or a token expires.
 	level := slog.LevelWarn
-	if o.failures == 0 {
-		level = slog.LevelDebug // A single failure is routine: a node is restarted, or a token expires.
+	if o.history.backoffs == 0 {
+		level = slog.LevelDebug
 	}
-	cmp.Or(o.config.Logger, slog.Default()).Log(o.ctx, level, "repl: retrying", "host", host, "error", failure, "wait", wait)
-	o.failures, o.renewals = o.failures+1, 0
-	sleep(o.ctx, wait)
+	o.client.logger().Log(o.scope.ctx, level, "repl: retrying", "host", failedHost, "error", failure, "wait", wait)
+
+	o.history.backoffs++
+	o.renewal.resetCount()
+	sleep(o.scope.ctx, wait)
 }
 
-// failOver moves the client to the next node, unless another operation has done so.
-func (o *operation) failOver()      { o.node.CompareAndSwap(o.url, o.nextURL()) }
-func (o *operation) nextURL() int64 { return (o.url + 1) % int64(len(o.urls)) }
-func (o *operation) host() string   { return o.urls[o.url].Host }
-
-func (o *operation) canRenew(failure *Error) bool {
-	if failure.Code != "invalid-token" {
-		return o.config.Token != nil && o.renewals == 0 && (o.isStream || !o.tokens.isThrottled(o.tokenAt))
-	}
-	// The second token may have waited in the client's cache. Expiry has no code of its own.
-	isInGrace := o.isStream && strings.Contains(failure.Detail, "has expired") && time.Since(o.firstRenewalAt) < expiryGrace
-	return o.config.Token != nil && (o.renewals < 2 || isInGrace)
-}
-
-// renewToken makes the next attempt use a token with all permissions that were granted before the latest one.
-func (o *operation) renewToken() {
-	if o.renewals == 0 {
-		o.firstRenewalAt = time.Now()
-	}
-	o.renewals, o.staleFetches = o.renewals+1, o.tokenAt
-}
-
-// interruption returns why the operation must end, or nil. Close counts at once, although it cancels ctx a moment later.
-// The cause of the caller's context is left out: in an errgroup it is another call's error, such as a rejection.
+// interruption returns why the operation must end, with its last failure, or nil if it may go on.
 func (o *operation) interruption() error {
-	cause := context.Cause(o.ctx) // Read first, since the caller's context ends first.
-	return cmp.Or(context.Cause(o.lifetime), o.caller.Err(), cause)
-}
-
-func sleep(ctx context.Context, duration time.Duration) {
-	select {
-	case <-time.After(duration):
-	case <-ctx.Done():
+	err := o.scope.err()
+	if err == nil || o.history.lastFailure == nil {
+		return err
 	}
+	return fmt.Errorf("%w: %w", err, o.history.lastFailure)
 }
 
-// elapsed is time.Since on the clock that has advanced more: the monotonic one stops while the machine is suspended.
-func elapsed(since time.Time) time.Duration {
-	return max(time.Since(since), time.Since(since.Round(0)))
+// countRejection counts a failure that one probe has confirmed, and starts again after any other. A 401 never counts.
+func (h *history) countRejection(failure *Error, probes []bool) {
+	isConfirmed := len(probes) == 1 && probes[0]
+	if isConfirmed && failure.Status != http.StatusUnauthorized {
+		h.rejections++
+	} else {
+		h.rejections = 0
+	}
 }

@@ -45,26 +45,35 @@ func TestTheRetryPolicyDecidesEachCaseAsExpected(t *testing.T) {
 
 func (c retryCase) checkDecision(t *testing.T) {
 	client := mock(t, Config{}, c.respond)
-	var failure *Error
-	check(t, client.run(t.Context(), time.Now(), func(o *operation) *Error {
+	var err error
+	check(t, client.call(t.Context(), func(a *attempt) error {
 		if c.Request == "stream" {
-			failure = (&subscriber{query: map[string][]string{}, cursor: Earliest}).stream(o)
+			_, err = a.openStream("/sse")
 		} else {
-			var ack Ack
-			failure = o.fetch(request{method: "GET"}, &ack, func() bool { return ack.Cursor != "" })
+			_, err = a.fetch(request{method: "GET"}, func(ack Ack) bool { return ack.Cursor != "" })
 		}
 		return nil
 	}))
-	if failure == nil {
+	if err == nil {
 		expect(t, "accept", c.Expect.Action)
 		return
 	}
+	failure, ok := errors.AsType[*Error](err)
+	if !ok {
+		t.Fatal("the error is no *Error:", err)
+	}
 
 	newToken := c.CanRenew && failure.isAboutToken()
-	next, failover := decide(failure, situation{cmp.Or(c.Bytes, 100), *cmp.Or(c.HasMetBroker, new(true)), newToken, c.Probes, c.Rejections})
-	expect(t, next, c.Expect.Action)
-	if next == retry {
-		expect(t, []any{failover, newToken, failure.retryAfter.Milliseconds()}, []any{c.Expect.Failover, c.Expect.NewToken, c.Expect.WaitMs})
+	next := decide(failure, situation{
+		requestBytes: cmp.Or(c.Bytes, 100),
+		hasMetBroker: *cmp.Or(c.HasMetBroker, new(true)),
+		canRenew:     newToken,
+		probes:       c.Probes,
+		rejections:   c.Rejections,
+	})
+	expect(t, next.action, c.Expect.Action)
+	if next.action == actionRetry {
+		expect(t, []any{next.failover, newToken, failure.retryAfter.Milliseconds()}, []any{c.Expect.Failover, c.Expect.NewToken, c.Expect.WaitMs})
 	}
 }
 

@@ -1,16 +1,11 @@
 package repl
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
-	"encoding/json/v2"
-	"fmt"
-	"slices"
+	"errors"
+	"net/http"
 	"time"
 )
-
-const ndjson = "application/x-ndjson"
 
 // A NewMessage is a message to publish.
 type NewMessage struct {
@@ -49,85 +44,91 @@ func (c *Client) PublishAll(ctx context.Context, messages ...NewMessage) ([]Ack,
 	if len(messages) == 0 {
 		return nil, nil
 	}
+
 	b, err := newBatch(messages)
-	if err == nil {
-		err = c.publish(ctx, b)
-	}
 	if err != nil {
 		return nil, err
 	}
-	c.acknowledged.advance(position{cursor: b.acks[len(b.lines)-1].Cursor})
-	return b.acks, nil
-}
-
-// A batch has the messages of one call.
-type batch struct {
-	topic    string // Empty if each line names its own.
-	lines    [][]byte
-	calledAt time.Time
-	sentAt   time.Time // Of the first attempt that may have stored the messages.
-	acks     []Ack
-	miss     *Error // Why a combined request has not stored the messages.
-	missURL  int64
-}
-
-func newBatch(messages []NewMessage) (*batch, error) {
-	b := &batch{topic: messages[0].Topic, calledAt: time.Now()}
-	if slices.ContainsFunc(messages, func(m NewMessage) bool { return m.Topic != b.topic }) {
-		b.topic = ""
+	acks, err := c.publish(ctx, b)
+	if err != nil {
+		return nil, err
 	}
-	for _, message := range messages {
-		if err := checkName(message.Topic); err != nil {
-			return nil, err
+
+	c.acknowledged.advance(position{cursor: acks[len(acks)-1].Cursor})
+	return acks, nil
+}
+
+// publish stores a batch. At most its first attempt is part of a combined request, so that no call fails because of
+// another, or waits for another's retries.
+func (c *Client) publish(ctx context.Context, b *batch) ([]Ack, error) {
+	if b.topic == "" || ctx.Err() != nil {
+		return c.post(ctx, b)
+	}
+
+	combined, hasSlot := c.combiner.join(b)
+	if hasSlot {
+		release := c.combiner.holdSlot()
+		defer release()
+	}
+	if combined == nil {
+		return c.post(ctx, b)
+	}
+
+	select {
+	case <-combined.done:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if b.combined.acks != nil {
+		return b.combined.acks, nil
+	}
+
+	acks, err := c.post(ctx, b)
+	if err == nil && blamesCombining(b.combined.err) {
+		c.combiner.beginPause()
+	}
+	return acks, err
+}
+
+// post stores a batch through its own route, with retries.
+func (c *Client) post(ctx context.Context, b *batch) ([]Ack, error) {
+	o := c.newCall(ctx, b.calledAt)
+	defer o.release()
+
+	var acks []Ack
+	err := o.run(func(a *attempt) error {
+		// If the broker has asked the combined request to come back later, that counts as the first attempt.
+		if o.history.lastFailure == nil && needsBackoff(b.combined.err) {
+			o.route.address = b.combined.address
+			return b.combined.err
 		}
-		switch message.Value.(type) {
-		case NewMessage, *NewMessage, []NewMessage:
-			return nil, fmt.Errorf("%w: a NewMessage is not a value: pass it to PublishMessage or PublishAll", ErrRejected)
-		}
-		if b.topic != "" {
-			message.Topic = ""
-		}
-		if message.Key == "" {
-			message.Key = rand.Text()
-		}
-		// Maps are sorted, since the broker rejects a key that comes again with other bytes.
-		line, err := json.Marshal(&message, json.Deterministic(true))
+
+		sentAt := time.Now()
+		reply, err := a.fetch(b.request(), func(reply batchReply) bool {
+			return len(reply.Acks) == len(b.messages)
+		})
 		if err != nil {
-			return nil, fmt.Errorf("%w: the message has no JSON form: %w", ErrRejected, err)
+			b.noteFailure(sentAt, err)
+			return err
 		}
-		b.lines = append(b.lines, line)
-	}
-	return b, nil
-}
-
-// post publishes a batch on its own route, with retries.
-func (c *Client) post(ctx context.Context, b *batch) error {
-	return c.run(ctx, b.calledAt, func(o *operation) *Error {
-		if o.failure == nil && b.miss != nil && b.miss.isFromBroker && b.miss.isTemporary() {
-			o.url = b.missURL
-			return b.miss // The combined request counts as the first attempt.
-		}
-		target := "/messages"
-		if b.topic != "" {
-			target = topicPath(b.topic)
-		}
-		// With the age, a node that may have forgotten the keys rejects the retry, instead of storing duplicates.
-		if !b.sentAt.IsZero() {
-			target += fmt.Sprint("?ageMs=", elapsed(b.sentAt).Milliseconds()+1)
-		}
-
-		sentAt, body, reply := time.Now(), bytes.Join(b.lines, []byte("\n")), result{}
-		failure := o.fetch(request{"POST", target, ndjson, body}, &reply, func() bool { return len(reply.Acks) == len(b.lines) })
-		if b.acks = reply.Acks; failure != nil && failure.mayHaveTakenEffect() && b.sentAt.IsZero() {
-			b.sentAt = sentAt
-		}
-		return failure
+		acks = reply.Acks
+		return nil
 	})
+	return acks, err
 }
 
-// A result is the response to a batch, or to a line of a combined request.
-type result struct {
-	Acks       []Ack  `json:"messages"`
-	Problem    *Error `json:"problem"`
-	RetryAfter int    `json:"retryAfter"`
+// needsBackoff reports whether the error of a combined request is a temporary failure of the broker.
+func needsBackoff(err error) bool {
+	failure, ok := errors.AsType[*Error](err)
+	return ok && failure.isFromBroker && failure.isTemporary()
+}
+
+// blamesCombining reports whether the error of a combined request may be due to its route. A gateway may know only the
+// topics' own routes, and a permission check may read the topic from the URL.
+func blamesCombining(err error) bool {
+	failure, ok := errors.AsType[*Error](err)
+	if !ok {
+		return false
+	}
+	return !failure.isFromBroker || failure.isAboutToken() || failure.Status == http.StatusNotFound
 }

@@ -77,7 +77,7 @@ func TestPublish(t *testing.T) {
 		config := TopicConfig{MaxMessages: new(5), MaxBytes: 1 << 30, MaxAge: 36500 * 24 * time.Hour, ExpireAfter: 1500 * time.Hour}
 		check(t, client.CreateTopic(ctx, "set", config))
 		check(t, client.CreateTopic(ctx, "set", config))
-		topic := must(client.fetchTopic(ctx, request{method: "GET", target: "/topics/set"}))
+		topic := must(client.getTopic(ctx, "set"))
 		expect(t, []int{*topic.Retention.MaxMessages, int(topic.Retention.MaxBytes), int(topic.Retention.MaxAgeSeconds), int(topic.ExpireAfterSeconds)}, "[5 1073741824 3153600000 5400000]")
 		expect(t, errors.Is(client.CreateTopic(ctx, "set", TopicConfig{MaxMessages: new(6)}), ErrTopicExists), true)
 		check(t, client.DeleteTopic(ctx, "set"))
@@ -85,13 +85,18 @@ func TestPublish(t *testing.T) {
 	})
 }
 
-// publishTogether sends the messages as one group, and returns each one's seq or code.
+// publishTogether sends the messages as one combined request, and returns each one's seq or code.
 func publishTogether(t *testing.T, client *Client, messages ...NewMessage) []string {
-	s := &client.combiner
-	if !eventually(func() bool { s.Lock(); defer s.Unlock(); return !s.isSlotTaken }) {
+	c := client.combiner
+	isSlotFree := func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return !c.isSlotTaken
+	}
+	if !eventually(isSlotFree) {
 		t.Fatal("the slot is not passed on")
 	}
-	client.join(&batch{calledAt: time.Now()})
+	c.join(&batch{calledAt: time.Now()})
 
 	results := make([]string, len(messages))
 	var calls sync.WaitGroup
@@ -103,9 +108,13 @@ func publishTogether(t *testing.T, client *Client, messages ...NewMessage) []str
 				results[i] = string(failure.Code)
 			}
 		})
-		eventually(func() bool { s.Lock(); defer s.Unlock(); return s.waiting != nil && s.waiting.messages > i })
+		eventually(func() bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.waiting != nil && c.waiting.messageCount > i
+		})
 	}
-	client.holdSlot()()
+	c.passSlot()
 	calls.Wait()
 	return results
 }

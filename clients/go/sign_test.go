@@ -57,8 +57,13 @@ func TestTokens(t *testing.T) {
 			if values = append(values, string(m.Value)); len(values) == 2 {
 				break
 			}
-			check(t, as(signer(Claims{Admin: true})).run(ctx, time.Now(), func(o *operation) *Error {
-				return o.fetch(request{"POST", "/revocations", "application/json", []byte(`{"token": "first"}`)}, nil, nil)
+			check(t, as(signer(Claims{Admin: true})).call(ctx, func(a *attempt) error {
+				return a.fetchNoContent(request{
+					method:      "POST",
+					target:      "/revocations",
+					contentType: "application/json",
+					body:        []byte(`{"token": "first"}`),
+				})
 			}))
 			publishValues(t, writer, "news", 2)
 		}

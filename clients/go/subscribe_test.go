@@ -68,8 +68,8 @@ func TestSubscribe(t *testing.T) {
 
 	t.Run("any value that the broker stores is delivered", func(t *testing.T) {
 		value := `{"a":"\ud800","a":"` + strings.Repeat("ü", 32_000) + `"}`
-		b := &batch{topic: "odd", lines: [][]byte{[]byte(`{"value":` + value + `}`)}, calledAt: time.Now()}
-		check(t, client.post(ctx, b))
+		b := &batch{topic: "odd", messages: [][]byte{[]byte(`{"value":` + value + `}`)}, calledAt: time.Now()}
+		must(client.post(ctx, b))
 		expect(t, take(client.Subscribe(ctx, fromEarliest("odd")), 1)[0] == value, true)
 	})
 
@@ -123,13 +123,15 @@ func TestMessagesArriveOnceAndInOrderWhenTheLeaderIsKilled(t *testing.T) {
 	}
 	client, ctx := connect(t, Config{URLs: urls}), limited(t)
 	hasThreeVoters := func() bool {
-		var cluster struct {
+		type clusterReply struct {
 			Nodes []struct {
 				Role string `json:"role"`
 			} `json:"nodes"`
 		}
-		check(t, client.run(ctx, time.Now(), func(o *operation) *Error {
-			return o.fetch(request{method: "GET", target: "/cluster"}, &cluster, func() bool { return true })
+		var cluster clusterReply
+		check(t, client.call(ctx, func(a *attempt) (err error) {
+			cluster, err = a.fetch(request{method: "GET", target: "/cluster"}, func(clusterReply) bool { return true })
+			return err
 		}))
 		return fmt.Sprint(cluster.Nodes) == "[{leader} {follower} {follower}]"
 	}

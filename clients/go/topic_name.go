@@ -48,7 +48,7 @@ func percentEncode(text string) string {
 // checkName rejects a name that a path or JSON would change. The broker checks the rest.
 func checkName(name string) error {
 	if name == "" || name == "." || name == ".." || !utf8.ValidString(name) {
-		return fmt.Errorf("%w: %w: %q", ErrRejected, Code("invalid-topic-name"), name)
+		return fmt.Errorf("%w: %w: %q", ErrRejected, codeInvalidTopicName, name)
 	}
 	return nil
 }
