@@ -54,6 +54,7 @@ type Error struct {
 	Line   int    `json:"line"`   // Which message of a batch was rejected, counted from 1.
 
 	isFromBroker bool          // Whether the broker has sent it as a problem document.
+	reason       string        // The member of that name in the problem document, if any.
 	retryAfter   time.Duration // The least wait before the request goes to the same address again.
 	cause        error
 }
@@ -82,9 +83,10 @@ func (e *Error) isAboutToken() bool {
 	return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden || e.Code == ErrTopicNotFound
 }
 
-// isExpiry reports whether the broker has rejected the token as expired. Expiry has no code of its own.
-func (e *Error) isExpiry() bool {
-	return e.Code == codeInvalidToken && strings.Contains(e.Detail, "has expired")
+// mayBeExpiry reports whether the broker may have rejected the token as expired. A node of 0.10.0 names no reason.
+// A wrong yes delays a subscription's error by expiryGrace, whereas a wrong no ends one that could have gone on.
+func (e *Error) mayBeExpiry() bool {
+	return e.Code == codeInvalidToken && (e.reason == "expired" || e.reason == "")
 }
 
 // mayHaveTakenEffect reports whether the broker may have carried out a request that it has not confirmed. Only an

@@ -192,15 +192,36 @@ func TestTokenFetches(t *testing.T) {
 		expect(t, []any{time.Since(began), fetches.Load()}, "[0s 4]")
 	})
 
-	simulate(t, "a subscription asks for 15 seconds while its tokens are expired", func(t *testing.T) {
-		var fetches counter
-		began := time.Now()
-		client := mock(t, counting(&fetches, nil), func(*http.Request) (*http.Response, error) {
-			return problem(401, "invalid-token", "It has expired.")
+	for _, c := range []struct{ name, members, detail, want string }{
+		{
+			name:    "a subscription asks for 15 seconds while its tokens are expired",
+			members: `"reason": "expired",`,
+			detail:  "Any text.",
+			want:    "[15s 19]",
+		},
+		{
+			name:   "a subscription asks for 15 seconds while its tokens are rejected without a reason",
+			detail: "Any text.",
+			want:   "[15s 19]",
+		},
+		{
+			name:    "a subscription fails at once if its tokens are rejected for another reason",
+			members: `"reason": "revoked",`,
+			detail:  "It has expired.",
+			want:    "[0s 3]",
+		},
+	} {
+		simulate(t, c.name, func(t *testing.T) {
+			const document = `{"type": "urn:repl:problem:invalid-token", "code": "invalid-token", %s "detail": %q}`
+			var fetches counter
+			began := time.Now()
+			client := mock(t, counting(&fetches, nil), func(*http.Request) (*http.Response, error) {
+				return respond(401, fmt.Sprintf(document, c.members, c.detail))
+			})
+			expect(t, take(client.Subscribe(t.Context(), fromEarliest("a")), 2), "[repl: rejected: invalid-token: "+c.detail+"]")
+			expect(t, []any{time.Since(began), fetches.Load()}, c.want)
 		})
-		expect(t, take(client.Subscribe(t.Context(), fromEarliest("a")), 2), "[repl: rejected: invalid-token: It has expired.]")
-		expect(t, []any{time.Since(began), fetches.Load()}, "[15s 19]")
-	})
+	}
 
 	simulate(t, "an error page is never sent, and the function sees no caller's values", func(t *testing.T) {
 		type user struct{}

@@ -14,6 +14,7 @@ type problemDocument struct {
 	Detail string `json:"detail"`
 	Status int    `json:"status"`
 	Line   int    `json:"line"`
+	Reason string `json:"reason"`
 }
 
 // isFromBroker tells the broker's documents from those of a proxy, which may use the same format.
@@ -29,6 +30,7 @@ func (p *problemDocument) asError(retryAfter time.Duration) error {
 		Status:       p.Status,
 		Line:         p.Line,
 		isFromBroker: true,
+		reason:       p.Reason,
 		retryAfter:   retryAfter,
 	}
 }

@@ -26,7 +26,7 @@ func (r *renewal) mayHelp(failed *attempt, failure *Error, kind operationKind) b
 	}
 
 	if failure.Code == codeInvalidToken {
-		isInGrace := kind == kindStream && failure.isExpiry() && time.Since(r.firstAt) < expiryGrace
+		isInGrace := kind == kindStream && failure.mayBeExpiry() && time.Since(r.firstAt) < expiryGrace
 		return r.count < invalidTokenRenewalsMax || isInGrace
 	}
 
