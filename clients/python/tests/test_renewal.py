@@ -10,8 +10,18 @@ import httpx
 import pytest
 from adapters import PATIENT, Blocking, take_until
 from links import distant
-from nodes import WAIT
-from repl_broker import AsyncClient, Message, Ready, RefusedError, UnavailableError, _bearer, _renewal, sign_token
+from nodes import WAIT, problem
+from repl_broker import (
+    AsyncClient,
+    Client,
+    Message,
+    Ready,
+    RefusedError,
+    UnavailableError,
+    _bearer,
+    _renewal,
+    sign_token,
+)
 from repl_broker._io import run
 
 SECRET = "0123456789abcdef" * 4
@@ -167,6 +177,37 @@ def test_a_subscription_does_not_wait_for_other_tokens(connect, guarded, topic, 
     with pytest.raises(RefusedError):
         next(connect(guarded.url, responses.append, token=make_source()).subscribe(topic))
     assert len(responses) == requests
+
+
+@pytest.mark.parametrize(
+    ("members", "waits"),
+    [
+        pytest.param({"reason": "expired", "detail": "Any text."}, True, id="expired"),
+        pytest.param({"detail": "Any text."}, True, id="no reason"),
+        pytest.param({"reason": "revoked", "detail": "The token has expired."}, False, id="another reason"),
+    ],
+)
+def test_the_reason_of_an_invalid_token_decides_whether_a_subscription_waits(monkeypatch, members, waits):
+    def reject_five_times(request):
+        requests.append(request)
+        if len(requests) <= 5:
+            return httpx.Response(401, json=problem("invalid-token", **members))
+        return httpx.Response(200, headers={"Content-Type": "text/event-stream"}, text=ready)
+
+    monkeypatch.setattr(_renewal, "EXPIRY_GRACE", math.inf)
+    monkeypatch.setattr(_renewal, "EXPIRY_BACKOFF_MAX", 0)
+    ready = "event: repl.ready\nid: e-1\ndata: {}\n\n"
+    requests = []
+    http = httpx.Client(transport=httpx.MockTransport(reject_five_times))
+
+    with Client("http://a.invalid", http=http, token=lambda: "token") as client:
+        events = client.subscribe("a", after="earliest")
+        if waits:
+            assert isinstance(next(events), Ready)
+        else:
+            with pytest.raises(RefusedError, match="invalid-token"):
+                next(events)
+    assert len(requests) == (6 if waits else 2)
 
 
 def test_a_request_whose_tokens_keep_expiring_in_transit_succeeds_with_a_fresh_one(guarded, topic):

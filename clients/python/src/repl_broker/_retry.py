@@ -96,9 +96,10 @@ def is_about_token(failure: UnavailableError) -> bool:
 
 
 def is_expiry(failure: UnavailableError) -> bool:
-    """Whether the broker says that the token has expired.
+    """Whether the broker may have rejected the token as expired.
 
-    This checks the error's text, since expiry has no error code of its own. Checking the token's `exp` claim instead
-    would depend on this machine's clock, which may be wrong.
+    A node of 0.10.0 names no reason, so each of its rejections may be an expiry. A wrong yes delays a subscription's
+    error by `EXPIRY_GRACE`, whereas a wrong no ends a subscription that could have gone on. Checking the token's `exp`
+    claim instead would depend on this machine's clock, which may be wrong.
     """
-    return failure.code == "invalid-token" and "has expired" in failure.detail
+    return failure.code == "invalid-token" and failure.problem.get("reason") in ("expired", None)
