@@ -10,7 +10,7 @@ import (
 
 const (
 	combinedMessagesMax = 1000      // The broker's limit.
-	combinedBytesMax    = 1_000_000 // Below nginx's default limit.
+	combinedBytesMax    = 1_000_000 // The same in all clients, and below nginx's default limit.
 )
 
 // A combinedRequest is one POST /publishes. It has a line for each topic, which succeeds or fails separately.
@@ -134,7 +134,7 @@ func (r *combinedRequest) request() request {
 
 func (l *topicLine) appendJSON(body []byte) []byte {
 	body = append(body, `{"topic":`...)
-	body, _ = jsontext.AppendQuote(body, l.topic) // It fails only for invalid UTF-8, which checkName has rejected.
+	body = appendTopic(body, l.topic)
 	body = append(body, `,"messages":[`...)
 
 	separator := ""
@@ -176,9 +176,15 @@ func (r lineResult) outcome(from *address) combinedOutcome {
 
 // lineBytes returns the size of a line that has only this batch.
 func lineBytes(b *batch) int {
-	size := len(`{"topic":"","messages":[]}`) + len(b.topic)
+	size := len(`{"topic":,"messages":[]}`) + len(appendTopic(nil, b.topic))
 	for _, message := range b.messages {
 		size += len(message) + 1 // A comma follows each message but the last, and a newline follows the line.
 	}
 	return size
+}
+
+// appendTopic appends the name of a topic as a JSON string.
+func appendTopic(body []byte, topic string) []byte {
+	body, _ = jsontext.AppendQuote(body, topic) // It fails only for invalid UTF-8, which checkName has rejected.
+	return body
 }

@@ -151,6 +151,21 @@ func TestCombinedRequests(t *testing.T) {
 		}
 	})
 
+	t.Run("no body has more than 1,000,000 bytes, even if JSON doubles the names", func(t *testing.T) {
+		combined := newCombinedRequest()
+		for i := 0; ; i++ {
+			topic := fmt.Sprint(strings.Repeat(`"`, 250), i)
+			b := must(newBatch([]NewMessage{{Topic: topic, Value: strings.Repeat("x", 1000)}}))
+			if !combined.hasRoomFor(b) {
+				break
+			}
+			combined.add(b)
+		}
+		if size := len(combined.request().body); size < 990_000 || size > 1_000_000 {
+			t.Error(size, "bytes")
+		}
+	})
+
 	t.Run("a call fails alone", func(t *testing.T) {
 		client := node.connect(t)
 		must(client.PublishMessage(limited(t), NewMessage{Topic: "ended", End: true}))
