@@ -78,7 +78,7 @@ func (r *combinedRequest) add(b *batch) {
 	r.bytes += lineBytes(b)
 }
 
-// postCombined sends a combined request, without retries. A lone batch is left to its call.
+// postCombined sends a combined request, and retries only for a token. A lone batch is left to its call.
 func (c *Client) postCombined(r *combinedRequest) {
 	defer close(r.done)
 	if r.batchCount == 1 {

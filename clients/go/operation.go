@@ -17,12 +17,14 @@ type operation struct {
 	kind     operationKind
 	scope    *scope
 	timeouts timeouts
-	route    route
-	renewal  renewal
-	history  history
-	latest   attempt
+
+	route   route
+	renewal renewal
+	history history
+	latest  attempt // The latest attempt that has got as far as sending.
 }
 
+// An operationKind tells a call from a loop over a subscription.
 type operationKind int
 
 const (

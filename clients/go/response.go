@@ -18,7 +18,8 @@ type response struct {
 	readErr    error // Why the body has broken off, or nil.
 }
 
-// Read fails if the node is silent for silenceMax. Only the time within Read counts, so a slow consumer causes no timeout.
+// Read fails if the node is silent for silenceMax. Only the time within Read counts, so a slow consumer causes no
+// timeout.
 func (r *response) Read(buffer []byte) (int, error) {
 	r.watchdog.arm(r.silenceMax)
 	defer r.watchdog.disarm()
