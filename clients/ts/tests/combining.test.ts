@@ -60,6 +60,24 @@ test('publishes of one tick are combined, and each topic keeps its order', async
   expect(posts.slice(4)).toEqual(['/topics/user:0'])
 })
 
+test.each(['x', 'é', '語', '😀'])('a combined request of %s is filled up to 1,000,000 bytes', async (character) => {
+  const sizes: number[] = []
+  const {client} = connect({
+    url: (await startNode('--auto-create')).url,
+    fetch(url, init) {
+      if (`${url}`.endsWith('/publishes')) sizes.push(Buffer.byteLength(`${init?.body}`))
+      return fetch(url, init)
+    },
+  })
+  const value = character.repeat(20_000 / Buffer.byteLength(character))
+
+  await Promise.all(Array.from({length: 60}, (_, n) => client.publish(`user:${n}`, value)))
+
+  expect(sizes).toHaveLength(2)
+  expect(Math.max(...sizes)).toBeGreaterThan(979_000)
+  expect(Math.max(...sizes)).toBeLessThanOrEqual(1_000_000)
+})
+
 test('a forbidden, hidden, ended or full topic fails only its own call', async () => {
   const node = await startNodeWithAuth()
   await writer(node).publish('room:ended', null, {end: true})

@@ -212,6 +212,9 @@ export const BATCH_CHARS_MAX = 200_000
 export const BATCH_CHARS_MIN = 1_000
 export const BATCH_GROWTH = 1.1
 
+/** The maximum size of a combined request's body, as in all clients. nginx's default limit is 1 MiB. */
+export const COMBINED_BYTES_MAX = 1_000_000
+
 /**
  * How long combining pauses after a combined request has timed out, or has failed where the topics' own routes work.
  * The pause doubles each time that this happens again.

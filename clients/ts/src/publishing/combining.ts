@@ -4,8 +4,9 @@
 // keys. Retries, tokens and errors are therefore those of separate requests, and no topic waits for another's retries.
 import {stopwatch} from '../basics/clock.js'
 import {ReplError, UnavailableError} from '../basics/error.js'
-import {BATCH_CHARS_MAX, COMBINING_PAUSE_MS_MAX, COMBINING_PAUSE_MS_MIN} from '../basics/limits.js'
+import {COMBINED_BYTES_MAX, COMBINING_PAUSE_MS_MAX, COMBINING_PAUSE_MS_MIN} from '../basics/limits.js'
 import {onAbort} from '../basics/signal.js'
+import {utf8Length} from '../basics/utf8.js'
 import type {Acknowledgement} from '../protocol/message.js'
 import {foreign, send, statusError, type Origin, type Request} from '../requests/http.js'
 import {isAboutToken} from '../requests/policy.js'
@@ -13,14 +14,14 @@ import {request, type Attempts} from '../requests/request.js'
 import type {RequestContext} from '../requests/request-context.js'
 import {userOf} from '../requests/token.js'
 import {BATCH_LINES_MAX} from './outgoing-message.js'
-import {withKey, type Resend, type SendCombined} from './queue.js'
+import {withKey, type Outgoing, type Resend, type SendCombined} from './queue.js'
 
 /** A topic's batch, which becomes one line of a combined request. */
 interface Offer {
   readonly topic: string
-  /** The messages as JSON, with their keys. */
-  readonly messages: readonly string[]
-  readonly writerSeq: number | undefined
+  readonly messages: readonly Outgoing[]
+  /** The batch as JSON. It is set once there is another batch, so that a lone publish doesn't pay for it. */
+  line?: string
   /** Whether all messages are still to be sent, and may be sent as this user. */
   isValidFor(user: string): boolean
   /** Receives the acknowledgements, or how to continue on the topic's route. Only the first call counts. */
@@ -43,7 +44,8 @@ interface Group {
   abort?: AbortController
   withdrawn: number
   messages: number
-  chars: number
+  /** The size of the body. It is 0 until a second batch is offered. */
+  bytes: number
 }
 
 /** The result of a line of `POST /publishes`. */
@@ -72,14 +74,7 @@ export function createCombining(): SendCombined {
     const release = context.tokens.hold()
     let stopListening!: () => void
     const outcome = await new Promise<Acknowledgement[] | Resend>((settle) => {
-      const messages = batch.map(withKey)
-      const withdraw = offerBatch(context, combining, {
-        topic,
-        messages,
-        writerSeq: batch[0]?.writerSeq,
-        isValidFor,
-        settle,
-      })
+      const withdraw = offerBatch(context, combining, {topic, messages: batch, isValidFor, settle})
       queue.watch(({isSent}) => {
         if (!isSent) return
         open--
@@ -104,15 +99,10 @@ export function createCombining(): SendCombined {
  * batch is settled only with its request, or the topic's next batch could overtake it.
  */
 function offerBatch(context: RequestContext, combining: Combining, offer: Offer): () => void {
-  const chars = offer.messages.reduce((sum, json) => sum + json.length, 0)
-  const hasRoom = (group: Group): boolean =>
-    group.messages + offer.messages.length <= BATCH_LINES_MAX && group.chars + chars <= BATCH_CHARS_MAX
-
-  const group =
-    combining.collecting && hasRoom(combining.collecting) ? combining.collecting : openGroup(context, combining)
+  const {collecting} = combining
+  const group = collecting && reserveRoom(collecting, offer) ? collecting : openGroup(context, combining)
   group.offers.push(offer)
   group.messages += offer.messages.length
-  group.chars += chars
 
   return () => {
     group.withdrawn++
@@ -120,8 +110,20 @@ function offerBatch(context: RequestContext, combining: Combining, offer: Offer)
   }
 }
 
+/** Adds a batch's size to a group that has other batches. Returns `false` if the batch doesn't fit. */
+function reserveRoom(group: Group, offer: Offer): boolean {
+  if (group.messages + offer.messages.length > BATCH_LINES_MAX) return false
+
+  group.bytes ||= bytesOf(group.offers[0] as Offer)
+  const bytes = group.bytes + '\n'.length + bytesOf(offer)
+  if (bytes > COMBINED_BYTES_MAX) return false
+
+  group.bytes = bytes
+  return true
+}
+
 function openGroup(context: RequestContext, combining: Combining): Group {
-  const group: Group = {offers: [], withdrawn: 0, messages: 0, chars: 0}
+  const group: Group = {offers: [], withdrawn: 0, messages: 0, bytes: 0}
 
   // This avoids `queueMicrotask`, which an application's tests may have replaced with a fake timer.
   void Promise.resolve().then(() => {
@@ -257,6 +259,16 @@ function pause({clock}: RequestContext, combining: Combining): void {
   combining.pauses++
 }
 
-function lineOf({topic, messages, writerSeq}: Offer): string {
-  return `${JSON.stringify({topic, writerSeq}).slice(0, -1)},"messages":[${messages.join()}]}`
+function lineOf(offer: Offer): string {
+  if (offer.line === undefined) {
+    const {topic, messages} = offer
+    const head = JSON.stringify({topic, writerSeq: messages[0]?.writerSeq}).slice(0, -1)
+    offer.line = `${head},"messages":[${messages.map(withKey).join()}]}`
+  }
+  return offer.line
+}
+
+/** The size of a batch's line in UTF-8. */
+function bytesOf(offer: Offer): number {
+  return utf8Length(lineOf(offer))
 }
