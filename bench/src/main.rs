@@ -35,8 +35,8 @@ use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
 use self::modes::{
-    costs, crowd, delivery, distance, failover, fanout, flood, idle, latency, many_topics, outbox, publish, released,
-    replay, resume, scale, slowloris, storage, stress, targets, topics, users, volume,
+    costs, crowd, delivery, distance, failover, fanout, flood, idle, latency, outbox, publish, released, resume, scale,
+    slowloris, storage, stress, targets, users, volume,
 };
 
 /// With glibc's, allocating is a quarter of what a crowd costs the load.
@@ -65,11 +65,8 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Resume(options) => resume::run(options).await?.finish(output),
         Mode::Flood(options) => flood::run(options).await?.finish(output),
         Mode::Slowloris(options) => slowloris::run(options).await?.finish(output),
-        Mode::Topics(options) => topics::run(options).await?.finish(output),
-        Mode::ManyTopics(options) => many_topics::run(options).await?.finish(output),
         Mode::Scale(options) => scale::run(options).await?.finish(output),
         Mode::Storage(options) => storage::run(options).await?.finish(output),
-        Mode::Replay(options) => replay::run(options).await?.finish(output),
         Mode::Costs(options) => costs::run(options).await?.finish(output),
         Mode::Failover(options) => failover::run(options).await?.finish(output),
         Mode::Crowd(options) => crowd::run(options).await?.finish(output),

@@ -73,7 +73,7 @@ fn every_publish_is_counted_once_on_one_node_and_on_three() {
     for row in &rows {
         assert!(count(row, "acknowledged") > 0, "{row}");
         assert_eq!(count(row, "stored"), count(row, "acknowledged"), "{row}");
-        assert_positive(row, &["acks_per_second", "messages_per_fsync", "entries_per_fsync"]);
+        assert_positive(row, &["acks_per_second", "messages_per_fsync", "entries_per_fsync", "pss_mib"]);
         assert_eq!(row["follower_us_per_entry"].is_number(), row["system"] == "repl-3", "{row}");
         assert_positive(&row["ack"], &["p50_us"]);
     }
@@ -163,28 +163,6 @@ fn browsers_resume_their_streams_at_a_server_that_does_not_know_their_tls_sessio
 }
 
 #[test]
-fn the_cost_of_publishes_and_deliveries_is_measured() {
-    let rows = rows(
-        "topics --topics 1,30 --history 700 --keys 600 --publishers 4 --subscribers 5 --in-flight 8 --seconds 0.2 \
-         --warm-up 0.1",
-    );
-    let dimensions: Vec<_> = rows.iter().map(|row| (row["growing"].as_str(), count(row, "count"))).collect();
-    assert_eq!(dimensions, [(Some("topics"), 1), (Some("topics"), 30), (Some("history"), 700), (Some("keys"), 600)]);
-    for row in &rows {
-        assert_positive(row, &["server_us_per_publish"]);
-        assert_eq!((count(row, "refused"), count(row, "unknown")), (0, 0), "{row}");
-    }
-}
-
-#[test]
-fn a_request_to_many_topics_is_compared_with_one_to_a_single_topic() {
-    let rows = rows("many-topics --systems repl --lines 50 --requests 10");
-    assert_eq!(rows.iter().map(|row| row["keys"].as_bool()).collect::<Vec<_>>(), [Some(false), Some(true)]);
-    // So little CPU time may be less than a tick of the clock.
-    assert!(rows.iter().all(|row| row["ratio"].is_number()), "{rows:?}");
-}
-
-#[test]
 fn the_scale_mode_measures_restart_resume_and_operation_costs_with_many_topics() {
     let rows = rows("scale --topics 1200 --history 2 --seconds 0.1");
     for row in &rows {
@@ -212,13 +190,6 @@ fn a_system_that_would_not_fit_into_memory_is_left_out() {
 }
 
 #[test]
-fn a_mercure_subscriber_gets_only_the_updates_it_missed() {
-    // 7 missed updates, among 500 to other topics.
-    let rows = rows("replay --others 500 --behind 7");
-    assert_eq!(count(&rows[0], "replayed"), 7);
-}
-
-#[test]
 fn the_storage_mode_runs_all_its_phases_and_deletes_most_of_the_data() {
     let rows = rows("storage --megabytes 3 --topics 3 --batch 10");
     let kept_mib = |row: &Value| row["kept_mib"].as_f64().expect("a number");
@@ -229,8 +200,10 @@ fn the_storage_mode_runs_all_its_phases_and_deletes_most_of_the_data() {
 #[test]
 fn the_costs_mode_measures_each_operation_on_a_small_and_a_large_node() {
     let rows = rows("costs --size 10 --seconds 0.02");
-    assert_eq!(rows.len(), 14);
-    let (times, memories) = rows.split_at(11);
+    assert_eq!(rows.len(), 20);
+    let (times, restart, memories) = (&rows[..16], &rows[16], &rows[17..]);
+    assert_positive(&restart["small"], &["elapsed_ms"]);
+    assert_positive(&restart["large"], &["elapsed_ms"]);
     // A few streams may fit into memory that the node has already.
     assert!(memories.iter().all(|row| ["small", "large"].iter().all(|size| row[size]["kib_per_stream"].is_f64())));
     for row in times {

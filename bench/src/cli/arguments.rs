@@ -112,24 +112,6 @@ pub(super) fn command() -> Command {
         Command::new("flood")
             .about("Memory and publish latency during floods of HTTP/2 requests without a token")
             .args([systems_argument("repl"), count("connections", "1000", "Connections of each flood")]),
-        Command::new("topics").about("Cost of publishes and deliveries with more topics, history and keys").args([
-            systems_argument("repl"),
-            list("topics", "1,1000,100000", "Number of topics, published to in turn"),
-            list("history", "1000,1000000", "Messages retained by the topic"),
-            list("keys", "100,100000", "Idempotency keys remembered by the topic"),
-            count("publishers", "64", "Publishing connections, each with one request at a time"),
-            count("subscribers", "100", "Streams to measure the cost of a delivery"),
-            count("in-flight", "256", "Maximum number of messages sent but not yet delivered to them"),
-            value_bytes("150"),
-            measure(),
-            warm_up(),
-        ]),
-        Command::new("many-topics").about("Cost of a request to many topics, beside as many lines to one").args([
-            systems_argument("repl,repl-3"),
-            count("lines", "1000", "Messages per request, up to 1000"),
-            count("requests", "500", "Requests of each kind"),
-            value_bytes("150"),
-        ]),
         Command::new("scale")
             .about("Millions of topics: memory, a start, resumes, publishes, a snapshot, a backup and pauses")
             .args([
@@ -144,11 +126,6 @@ pub(super) fn command() -> Command {
             count("topics", "300", "Topics that share them"),
             count("batch", "20", "Messages per request"),
             value_bytes("2000"),
-        ]),
-        Command::new("replay").about("A Mercure hub subscriber resumes after many updates to other topics").args([
-            count("others", "100000", "Updates to other topics"),
-            count("behind", "100", "Updates that the subscriber has missed"),
-            value_bytes("200"),
         ]),
         Command::new("costs").about("Cost of requests beside unrelated things, and beside ten times as many").args([
             count("size", "10000", "Unrelated topics or updates on the smaller node; streams are a tenth of that"),

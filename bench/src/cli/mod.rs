@@ -12,8 +12,8 @@ use crate::load::audience::Audience;
 use crate::load::crowd::{Capacity, Percent};
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{
-    costs, crowd, distance, failover, flood, idle, many_topics, outbox, publish, released, replay, resume, scale,
-    slowloris, storage, stress, targets, topics, volume,
+    costs, crowd, distance, failover, flood, idle, outbox, publish, released, resume, scale, slowloris, storage,
+    stress, targets, volume,
 };
 use crate::report::Output;
 use crate::systems::{Clients, Cloud, Disk, Proxy, SERVE_VOLUME, Setup, System, SystemsUnderTest};
@@ -36,11 +36,8 @@ pub(crate) enum Mode {
     Resume(resume::Options),
     Slowloris(slowloris::Options),
     Flood(flood::Options),
-    Topics(topics::Options),
-    ManyTopics(many_topics::Options),
     Scale(scale::Options),
     Storage(storage::Options),
-    Replay(replay::Options),
     Costs(costs::Options),
     Failover(failover::Options),
     Crowd(crowd::Options),
@@ -128,24 +125,6 @@ pub(crate) fn parse() -> Invocation {
             under_test: under_test(matches, setup, System::uses_repl_api),
             connections: one(matches, "connections"),
         }),
-        "topics" => Mode::Topics(topics::Options {
-            under_test: under_test(matches, setup, System::uses_repl_api),
-            topics: many(matches, "topics"),
-            history: many(matches, "history"),
-            keys: many(matches, "keys"),
-            publishers: one(matches, "publishers"),
-            subscribers: one(matches, "subscribers"),
-            in_flight: one(matches, "in-flight"),
-            value_bytes: one(matches, "value-bytes"),
-            seconds: one(matches, "seconds"),
-            warm_up_seconds: one(matches, "warm-up"),
-        }),
-        "many-topics" => Mode::ManyTopics(many_topics::Options {
-            under_test: under_test(matches, setup, System::uses_repl_api),
-            lines: one(matches, "lines"),
-            requests: one(matches, "requests"),
-            value_bytes: one(matches, "value-bytes"),
-        }),
         "scale" => Mode::Scale(scale::Options {
             under_test: under_test(matches, setup, |system| scale::SYSTEMS.contains(&system)),
             topics: many(matches, "topics"),
@@ -158,12 +137,6 @@ pub(crate) fn parse() -> Invocation {
             megabytes: many(matches, "megabytes"),
             topics: one(matches, "topics"),
             batch: one(matches, "batch"),
-            value_bytes: one(matches, "value-bytes"),
-        }),
-        "replay" => Mode::Replay(replay::Options {
-            under_test: SystemsUnderTest { systems: vec![System::ReplHub], setup },
-            others: one(matches, "others"),
-            behind: one(matches, "behind"),
             value_bytes: one(matches, "value-bytes"),
         }),
         "costs" => Mode::Costs(costs::Options {

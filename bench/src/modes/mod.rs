@@ -9,11 +9,9 @@ pub(crate) mod fanout;
 pub(crate) mod flood;
 pub(crate) mod idle;
 pub(crate) mod latency;
-pub(crate) mod many_topics;
 pub(crate) mod outbox;
 pub(crate) mod publish;
 pub(crate) mod released;
-pub(crate) mod replay;
 pub(crate) mod resume;
 pub(crate) mod scale;
 pub(crate) mod slowloris;
@@ -21,7 +19,6 @@ pub(crate) mod storage;
 pub(crate) mod stress;
 // Compares the results of the other modes with the performance targets.
 pub(crate) mod targets;
-pub(crate) mod topics;
 pub(crate) mod users;
 pub(crate) mod volume;
 

@@ -45,6 +45,8 @@ pub(crate) struct Measurement {
     /// Cores used by all nodes.
     server_cores: f64,
     pub(crate) acks_per_server_cpu_second: f64,
+    /// The memory of all processes at the end.
+    pub(crate) pss_mib: f64,
     /// Per node, since each node writes and fsyncs every message. This and the next fields are only known for `repl`.
     messages_per_fsync: f64,
     entries_per_fsync: f64,
@@ -123,6 +125,7 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
         ack: totals.latencies.summary(),
         server_cores: interval.server_cores(),
         acks_per_server_cpu_second: interval.per_server_cpu_second(acknowledged),
+        pss_mib: to_f64(running.memory()?.pss_kib) / 1024.0,
         messages_per_fsync: ratio(messages_of_all_nodes, fsyncs),
         entries_per_fsync: ratio(entries, fsyncs),
         messages_per_entry: ratio(messages_of_all_nodes, entries),

@@ -56,9 +56,8 @@ async fn per_stream(node: &Node<'_>, before_kib: u64, after_kib: u64, streams: u
 fn messages(node: &Node<'_>, count: usize, topic: impl Fn(usize) -> usize) -> impl Iterator<Item = (Post, usize)> {
     (0..count).step_by(LINES).map(move |first| {
         let line = |number| format!(r#"{{"topic":"orders:{}","value":1}}"#, topic(number));
-        let lines: Vec<_> = (first..count.min(first + LINES)).map(line).collect();
-        let headers = format!("{}content-type: application/x-ndjson\r\n", node.admin);
-        (Post { path: "/messages".to_owned(), headers, body: lines.join("\n"), status: 201 }, lines.len())
+        let numbers = first..count.min(first + LINES);
+        (node.batch(numbers.clone().map(line)), numbers.len())
     })
 }
 

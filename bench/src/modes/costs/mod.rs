@@ -7,6 +7,7 @@
 mod memory;
 mod node;
 mod operations;
+mod publishes;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -61,9 +62,9 @@ async fn measure(
         let what = format!("costs: {name}, beside {count} {beside}");
         print_progress(format_args!("{what}"));
         let streams = operation.streams(count, options.size);
-        let node = Node::start(options, streams).await?;
+        let mut node = Node::start(options, streams).await?;
         report.version(&node.running);
-        operation.measure(&node, count, streams).await.context(what)
+        operation.measure(&mut node, count, streams).await.context(what)
     };
     let count = operation.count(options.size);
     let (small, large) = (cost_beside(count).await?, cost_beside(10 * count).await?);
@@ -80,7 +81,7 @@ impl Row for Measurement {
         cells.extend([small.figure(), large.figure(), ratio].map(number));
         cells.extend([small, large].map(|cost| match cost {
             Cost::Time { longest_publish_us, .. } => ms(longest_publish_us),
-            Cost::Memory { .. } => report::optional(None),
+            Cost::Wait { .. } | Cost::Memory { .. } => report::optional(None),
         }));
         cells
     }

@@ -72,6 +72,10 @@ pub(super) enum Cost {
         /// The number of `repl.gap` and `repl.topic` events. No operation should cause one.
         false_losses: u64,
     },
+    Wait {
+        /// The duration of an operation that can't be repeated.
+        elapsed_ms: f64,
+    },
     Memory {
         /// How much the node's resident memory has grown.
         kib_per_stream: f64,
@@ -81,13 +85,16 @@ pub(super) enum Cost {
 impl Cost {
     pub(super) fn figure(self) -> f64 {
         match self {
-            Self::Time { cpu_us: figure, .. } | Self::Memory { kib_per_stream: figure } => figure,
+            Self::Time { cpu_us, .. } => cpu_us,
+            Self::Wait { elapsed_ms } => elapsed_ms,
+            Self::Memory { kib_per_stream } => kib_per_stream,
         }
     }
 
     pub(super) fn unit(self) -> &'static str {
         match self {
             Self::Time { .. } => "CPU µs",
+            Self::Wait { .. } => "ms",
             Self::Memory { .. } => "KiB/stream",
         }
     }
@@ -117,6 +124,23 @@ impl<'a> Node<'a> {
         let cluster = running.cluster.as_ref().context("it is repl")?;
         let (address, pid) = cluster.addresses().into_iter().zip(cluster.pids()).next().context("it runs")?;
         Ok(Self { running, admin, pid, options, secret, address, false_losses: Cell::new(0) })
+    }
+
+    /// Kills the node, and starts it again with its data and its address.
+    pub(super) async fn restart(&mut self) -> Result<()> {
+        self.running.restart().await?;
+        self.pid = self.running.first_pid()?;
+        Ok(())
+    }
+
+    /// Times an operation that is done only once.
+    pub(super) async fn wait_for(&self, operation: impl AsyncFnOnce() -> Result<()>) -> Result<Cost> {
+        let began = Instant::now();
+        timeout(TIMEOUT, operation()).await.context("the operation did not end")??;
+        let elapsed_ms = began.elapsed().as_secs_f64() * 1e3;
+
+        ensure!(self.false_losses.get() == 0, "an event reported a loss, though nothing was lost");
+        Ok(Cost::Wait { elapsed_ms })
     }
 
     /// Repeats an operation, which gets a new number each time: first alone, then beside a publisher.
@@ -172,6 +196,16 @@ impl<'a> Node<'a> {
 
     pub(super) fn publish(&self, topic: &str) -> Post {
         Post::json(&format!("/topics/{topic}"), &self.admin, r#"{"value":1}"#, 201)
+    }
+
+    /// A batch whose lines name their topics.
+    pub(super) fn batch(&self, lines: impl Iterator<Item = String>) -> Post {
+        Post {
+            path: "/messages".to_owned(),
+            headers: format!("{}content-type: application/x-ndjson\r\n", self.admin),
+            body: lines.collect::<Vec<_>>().join("\n"),
+            status: 201,
+        }
     }
 
     pub(super) async fn connect(&self) -> Result<Connection> {

@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::memory;
 use super::node::{Cost, Node, Post};
+use super::{memory, publishes};
 use crate::systems::{HUB_PATH, HUB_TOKEN};
 use crate::wire::{Event, Stream};
 
@@ -14,6 +14,10 @@ const PATTERNS: usize = 256;
 
 /// Users have several streams each, because creating a user's token starts a process.
 const STREAMS_PER_USER: usize = 10;
+
+/// The updates that the subscriber has missed in [`hub_resume_after_restart`], and the size of each update's data.
+const MISSED_UPDATES: usize = 100;
+const UPDATE_BYTES: usize = 200;
 
 const IDLE_STREAMS_MAX: usize = 5_000;
 
@@ -26,6 +30,11 @@ pub(super) enum Operation {
     ResumeAfterDeletions,
     List,
     FirstPublish,
+    FanOut,
+    PublishToFullTopic,
+    PublishWithKey,
+    BatchToOneTopic,
+    BatchToManyTopics,
     Revoke,
     HubPublishToTemplate,
     HubPublishToUrlPattern,
@@ -34,6 +43,8 @@ pub(super) enum Operation {
     ResumeEverything,
     Verify,
     LowerLimit,
+    /// This operation is done once, and measures its duration.
+    HubResumeAfterRestart,
     /// This operation and the following ones measure memory.
     IdleByName,
     IdleByPattern,
@@ -41,11 +52,16 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 20] = [
         Self::Resume,
         Self::ResumeAfterDeletions,
         Self::List,
         Self::FirstPublish,
+        Self::FanOut,
+        Self::PublishToFullTopic,
+        Self::PublishWithKey,
+        Self::BatchToOneTopic,
+        Self::BatchToManyTopics,
         Self::Revoke,
         Self::HubPublishToTemplate,
         Self::HubPublishToUrlPattern,
@@ -53,6 +69,7 @@ impl Operation {
         Self::ResumeEverything,
         Self::Verify,
         Self::LowerLimit,
+        Self::HubResumeAfterRestart,
         Self::IdleByName,
         Self::IdleByPattern,
         Self::ResumingByPattern,
@@ -64,6 +81,11 @@ impl Operation {
             Self::ResumeAfterDeletions => "resume after deletions",
             Self::List => "list one topic",
             Self::FirstPublish => "first publish to a topic",
+            Self::FanOut => "publish to 100 subscribers",
+            Self::PublishToFullTopic => "publish to a full topic",
+            Self::PublishWithKey => "publish with a key",
+            Self::BatchToOneTopic => "batch with keys to one topic",
+            Self::BatchToManyTopics => "batch with keys to many topics",
             Self::Revoke => "revoke a user",
             Self::HubPublishToTemplate => "hub publish to a template",
             Self::HubPublishToUrlPattern => "hub publish to a URL pattern",
@@ -71,6 +93,7 @@ impl Operation {
             Self::ResumeEverything => "resume everything",
             Self::Verify => "cluster verify",
             Self::LowerLimit => "fill a topic and lower its limit",
+            Self::HubResumeAfterRestart => "hub resume after a restart",
             Self::IdleByName => "memory of an idle stream by name",
             Self::IdleByPattern => "memory of an idle stream by pattern",
             Self::ResumingByPattern => "memory of a resuming stream by pattern",
@@ -79,22 +102,24 @@ impl Operation {
 
     pub(super) fn beside(self) -> &'static str {
         match self {
-            Self::Resume | Self::List | Self::IdleByName => "other topics",
+            Self::Resume | Self::List | Self::FanOut | Self::BatchToOneTopic | Self::IdleByName => "other topics",
             Self::ResumeAfterDeletions => "deleted topics",
             Self::FirstPublish => "pattern streams",
             Self::Revoke => "streams and tickets",
             Self::HubPublishToTemplate => "other templates",
             Self::HubPublishToUrlPattern => "other hosts",
-            Self::HubResume => "other updates",
+            Self::HubResume | Self::HubResumeAfterRestart => "other updates",
             Self::ResumeEverything | Self::IdleByPattern | Self::ResumingByPattern => "matching topics",
-            Self::Verify => "topics",
-            Self::LowerLimit => "its messages",
+            Self::BatchToManyTopics | Self::Verify => "topics",
+            Self::PublishToFullTopic | Self::LowerLimit => "its messages",
+            Self::PublishWithKey => "its keys",
         }
     }
 
     /// The number of items beside which this operation is measured. `topics` is the number that most operations use.
     pub(super) fn count(self, topics: usize) -> usize {
         match self {
+            Self::PublishToFullTopic => 10 * topics,
             Self::LowerLimit => 20 * topics,
             Self::IdleByName | Self::IdleByPattern => topics.div_ceil(10),
             _ if self.is_beside_streams() => topics.div_ceil(10),
@@ -108,6 +133,7 @@ impl Operation {
             // With this many streams, the node's other memory, which varies by megabytes, hardly affects the result.
             Self::IdleByName | Self::IdleByPattern => topics.div_ceil(2).min(IDLE_STREAMS_MAX),
             Self::ResumingByPattern => topics.min(RESUMING_STREAMS_MAX),
+            Self::FanOut => publishes::SUBSCRIBERS,
             _ if self.is_beside_streams() => count,
             _ => 0,
         }
@@ -118,12 +144,17 @@ impl Operation {
     }
 
     /// Fills an empty node with `count` items, and measures this operation.
-    pub(super) async fn measure(self, node: &Node<'_>, count: usize, streams: usize) -> Result<Cost> {
+    pub(super) async fn measure(self, node: &mut Node<'_>, count: usize, streams: usize) -> Result<Cost> {
         match self {
             Self::Resume => resume(node, count).await,
             Self::ResumeAfterDeletions => resume_after_deletions(node, count).await,
             Self::List => list(node, count).await,
             Self::FirstPublish => first_publish(node, count).await,
+            Self::FanOut => publishes::fan_out(node, count).await,
+            Self::PublishToFullTopic => publishes::to_full_topic(node, count).await,
+            Self::PublishWithKey => publishes::with_key(node, count).await,
+            Self::BatchToOneTopic => publishes::batch_with_keys(node, count, 1).await,
+            Self::BatchToManyTopics => publishes::batch_with_keys(node, count, count).await,
             Self::Revoke => revoke(node, count).await,
             Self::HubPublishToTemplate => {
                 let topic = |user, room: &str| format!("/rooms/{room}/users/{user}");
@@ -137,6 +168,7 @@ impl Operation {
             Self::ResumeEverything => resume_everything(node, count).await,
             Self::Verify => verify(node, count).await,
             Self::LowerLimit => lower_limit(node, count).await,
+            Self::HubResumeAfterRestart => hub_resume_after_restart(node, count).await,
             Self::IdleByName => memory::idle(node, count, streams, true).await,
             Self::IdleByPattern => memory::idle(node, count, streams, false).await,
             Self::ResumingByPattern => memory::resuming(node, count, streams).await,
@@ -251,6 +283,23 @@ async fn hub_resume(node: &Node<'_>, count: usize) -> Result<Cost> {
     .await
 }
 
+/// The missed updates are spread evenly among the others. After the restart, the node has nothing cached.
+async fn hub_resume_after_restart(node: &mut Node<'_>, count: usize) -> Result<Cost> {
+    const TOPIC: &str = "/users/ada";
+    let data = "x".repeat(UPDATE_BYTES);
+    let own = update_with_data(TOPIC, &data);
+    let id = percent_encode(&node.send(&own).await?);
+    for missed in 0..MISSED_UPDATES {
+        let users = missed * count / MISSED_UPDATES..(missed + 1) * count / MISSED_UPDATES;
+        node.send_all(users.map(|user| update_with_data(&format!("/users/{user}"), &data))).await?;
+        node.send(&own).await?;
+    }
+    node.restart().await?;
+
+    let path = format!("{}&lastEventID={id}", hub_path("topic", TOPIC));
+    node.wait_for(async || node.open(&path, "", MISSED_UPDATES).await.map(drop)).await
+}
+
 /// Every pattern matches every topic, and the stream has missed the message of each.
 async fn resume_everything(node: &Node<'_>, count: usize) -> Result<Cost> {
     // The bits of a number say which levels are wildcards.
@@ -348,10 +397,14 @@ fn hub_path(parameter: &str, selector: &str) -> String {
 }
 
 fn update(topic: &str) -> Post {
+    update_with_data(topic, "1")
+}
+
+fn update_with_data(topic: &str, data: &str) -> Post {
     Post {
         path: HUB_PATH.to_owned(),
         headers: format!("authorization: Bearer {HUB_TOKEN}\r\ncontent-type: application/x-www-form-urlencoded\r\n"),
-        body: format!("topic={}&data=1", percent_encode(topic)),
+        body: format!("topic={}&data={data}", percent_encode(topic)),
         status: 200,
     }
 }

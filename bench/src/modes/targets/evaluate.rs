@@ -9,7 +9,7 @@ use self::Bound::{AtLeast, AtMost};
 use super::Options;
 use super::plan::{FanoutRuns, Measurements, PublishRuns};
 use crate::meter::counts::to_f64;
-use crate::modes::{publish, topics};
+use crate::modes::publish;
 use crate::report::{Table, count, number};
 use crate::systems::System::{
     self, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, Repl, Repl3, ReplHub,
@@ -36,7 +36,7 @@ pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> 
         saturated(results, options),
         idle(results),
         durable(results, options),
-        growth(results, options),
+        growth(results),
         mercure_hub(results),
     ]
     .concat()
@@ -99,15 +99,11 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
     ]
 }
 
-fn growth(Measurements { topics, .. }: &Measurements, options: &Options) -> Vec<Target> {
-    let flat = |what: &str, metric: fn(&topics::Measurement) -> Option<f64>| {
-        let values = [100_000, 1].map(|count| topics.median(|row| row.count == options.scaled(count), metric));
-        Target::ratio(&format!("100,000 topics: {what}, against one topic"), values, AtMost(1.25))
-    };
-    let memory = topics.median(|row| row.count == options.scaled(100_000), |row| row.pss_mib);
+fn growth(Measurements { one_topic, many_topics, .. }: &Measurements) -> Vec<Target> {
+    let acks_per_cpu = [one_topic, many_topics].map(|runs| runs.median(|_| true, |row| row.acks_per_server_cpu_second));
+    let memory = many_topics.median(|_| true, |row| row.pss_mib);
     vec![
-        flat("CPU per publish", |row| Some(row.server_us_per_publish)),
-        flat("CPU per delivery", |row| row.server_us_per_delivery),
+        Target::ratio("100,000 topics: CPU per publish, against one topic", acks_per_cpu, AtMost(1.25)),
         Target::new("100,000 topics: memory", memory, AtMost(351.0), " MiB"),
     ]
 }

@@ -43,21 +43,14 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
         |row| vec![count(row.rounds)],
         &[("Median ms", |row| Some(ms(row.downtime.p50_us))), ("Longest ms", |row| Some(ms(row.downtime.max_us)))],
     );
-    let replay = table(
-        &results.replay,
-        &["System"],
-        |_| vec![name(System::ReplHub)],
-        &[("Caught up, s", |row| Some(row.caught_up_seconds))],
-    );
     vec![
         ("latency", paced),
         ("wide", results.by_subscribers.table()),
         ("publish", publishes(&results.publish)),
         ("batches", publishes(&results.batches)),
-        // These three use the Mercure protocol.
+        // These two use the Mercure protocol.
         ("hub-fanout", results.hub_saturated.table()),
         ("hub-publish", publishes(&results.hub_publish)),
-        ("hub-replay", replay),
         ("resume", resume),
         ("failover", failover),
     ]

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Options;
 use super::runs::{Runner, Runs};
 use crate::modes::delivery::{self, LoadLimit};
-use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, topics, users};
+use crate::modes::{failover, fanout, idle, latency, publish, resume, users};
 use crate::systems::System::{
     self, Axum, Baseline, Centrifugo, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis,
     RedisStreams, Repl, Repl3, ReplHub, ReplHub3,
@@ -45,11 +45,12 @@ pub(super) struct Measurements {
     pub(super) idle: IdleRuns,
     pub(super) publish: PublishRuns,
     pub(super) batches: PublishRuns,
-    /// These runs and those of the next two fields use the Mercure protocol.
+    /// These runs and those of the next field use the Mercure protocol.
     pub(super) hub_saturated: FanoutRuns,
     pub(super) hub_publish: PublishRuns,
-    pub(super) replay: Runs<replay::Options, replay::Measurement>,
-    pub(super) topics: Runs<topics::Options, topics::Measurement>,
+    /// These runs and those of the next field differ only in their number of topics.
+    pub(super) one_topic: PublishRuns,
+    pub(super) many_topics: PublishRuns,
     pub(super) resume: ResumeRuns,
     pub(super) failover: Runs<failover::Options, failover::Measurement>,
 }
@@ -87,8 +88,8 @@ impl Measurements {
             batches: plan.publish(unpinned(&[Repl3]), &[64], 64).await,
             hub_saturated: plan.fanout(pinned(&[ReplHub, Mercure]), &[1_000], IN_FLIGHT).await,
             hub_publish: plan.publish(pinned(&[ReplHub3, Mercure]), &[16], 1).await,
-            replay: plan.replay(pinned(&[ReplHub])).await,
-            topics: plan.topics(unpinned(&[Repl])).await,
+            one_topic: plan.publish_to_topics(unpinned(&[Repl]), 1).await,
+            many_topics: plan.publish_to_topics(unpinned(&[Repl]), 100_000).await,
             resume: plan.resume(unpinned(&[Repl]), 1_000, options.repeat).await,
             failover: plan.failover().await,
         }
@@ -178,28 +179,19 @@ impl Plan<'_> {
         self.runner.measure(self.options.repeat, async || publish::run(&workload).await).await
     }
 
-    async fn replay(&mut self, under_test: SystemsUnderTest) -> Runs<replay::Options, replay::Measurement> {
-        // Updates to other topics, and updates that the subscriber has missed.
-        let [others, behind] = [100_000, 100].map(|count| self.options.scaled(count));
-        let workload = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
-        self.runner.measure(self.options.repeat, async || replay::run(&workload).await).await
-    }
-
-    async fn topics(&mut self, under_test: SystemsUnderTest) -> Runs<topics::Options, topics::Measurement> {
-        let workload = topics::Options {
+    async fn publish_to_topics(&mut self, under_test: SystemsUnderTest, topics: usize) -> PublishRuns {
+        let workload = publish::Options {
             under_test,
-            topics: self.options.scaled_counts(&[1, 100_000]),
-            history: Vec::new(),
-            // This plan doesn't vary the number of idempotency keys.
-            keys: Vec::new(),
-            publishers: 64,
-            subscribers: self.options.scaled(100),
-            in_flight: IN_FLIGHT,
+            publishers: vec![64],
+            batch: 1,
+            idempotency_keys: false,
+            topics: self.options.scaled(topics),
             value_bytes: self.value_bytes,
+            leader_only: true,
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.runner.measure(self.options.repeat, async || topics::run(&workload).await).await
+        self.runner.measure(self.options.repeat, async || publish::run(&workload).await).await
     }
 
     pub(super) async fn resume(&mut self, mut under_test: SystemsUnderTest, behind: usize, runs: usize) -> ResumeRuns {
