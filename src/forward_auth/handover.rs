@@ -2,6 +2,8 @@
 //!
 //! That request has the new cookies, and may reach another node. It must not cause another call, which would set cookies
 //! again.
+//!
+//! Only the response's own browser knows the handover's id. The cookies merely show whether its session is still the same.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

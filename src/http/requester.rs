@@ -16,7 +16,7 @@ use crate::auth::{Credential, Grants, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::stream::{DeferredSessionCheck, Subscriber};
-use crate::node::{CpuAccount, WriteError};
+use crate::node::{CpuAccount, HandoverAddress, WriteError};
 use crate::state::Refusal;
 
 /// A [`Caller`], the kind of its request, and where it connects from.
@@ -31,6 +31,8 @@ pub(super) struct Requester {
     pub(super) connection: Option<ConnectionAdmission>,
     /// Whether the response passes on cookies from the application's session check.
     pub(super) sets_cookies: bool,
+    /// Where the next poll finds the result of that check.
+    pub(super) handover: Option<HandoverAddress>,
     /// The response that sets those cookies in place of a stream.
     pub(super) cookie_redirect: Option<Redirect>,
     deferred_session_check: Option<DeferredSessionCheck>,
@@ -64,6 +66,7 @@ impl Requester {
             remote,
             connection: parts.extensions.get().cloned(),
             sets_cookies: session::sets_cookies(parts),
+            handover: session::poll_handover(parts),
             cookie_redirect: session::cookie_redirect(parts),
             deferred_session_check,
             needs_early_heartbeats: kind.is_stream() && webkit::may_be_webkit_fetch(&parts.headers),

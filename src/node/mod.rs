@@ -87,6 +87,7 @@ use self::creation_locks::CreationLocks;
 use self::declared::DeclaredPolicyWriter;
 use self::growth::GrowthTracker;
 pub(crate) use self::growth::WriteGrowth;
+pub(crate) use self::handovers::HandoverAddress;
 pub(crate) use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;

@@ -67,7 +67,7 @@ impl PollQuery {
     pub(super) fn to_poll_request(&self, requester: &Requester) -> Option<PollRequest> {
         let RequestKind::Poll { wait } = requester.kind else { return None };
         let wait = if requester.sets_cookies { Duration::ZERO } else { wait.min(WAIT_MAX) };
-        Some(PollRequest { wait, token: self.token, hands_over: requester.sets_cookies && self.token.is_some() })
+        Some(PollRequest { wait, token: self.token, handover: requester.handover })
     }
 }
 

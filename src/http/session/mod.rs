@@ -37,6 +37,7 @@ use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::Credential;
 use crate::forward_auth::{Arrival, AuthResult, FAILURE_TTL, ForwardAuth, Identity, Session, Unavailable};
+use crate::node::HandoverAddress;
 use crate::node::stream::DeferredSessionCheck;
 
 /// How long a stream whose call was late or has failed waits before it joins the queue of deferred checks.
@@ -52,6 +53,8 @@ struct SessionContext {
     /// The application's `Set-Cookie`, which is added even to an error response.
     cookies: Mutex<Vec<HeaderValue>>,
     series: OnceLock<Series>,
+    /// Where the next poll finds the result of the check.
+    poll_handover: OnceLock<HandoverAddress>,
     /// The response that sets the cookies in place of a stream.
     redirect: OnceLock<Redirect>,
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
@@ -79,6 +82,7 @@ pub(super) async fn route(
         body: body.clone(),
         cookies: Mutex::default(),
         series: OnceLock::new(),
+        poll_handover: OnceLock::new(),
         redirect: OnceLock::new(),
         cached_identity: OnceLock::new(),
         unanswered_check: OnceLock::new(),
@@ -141,8 +145,9 @@ impl SessionContext {
         }
         match self.series.get().map(|series| series.hand_over(&app.node, session, user, &mut cookies)) {
             Some(Cookies::Dropped) => return,
-            Some(Cookies::SetBy(redirect)) => _ = self.redirect.set(redirect),
-            Some(Cookies::Set) | None => {}
+            Some(Cookies::SetByRedirect(redirect)) => _ = self.redirect.set(redirect),
+            Some(Cookies::SetByPoll(handover)) => _ = self.poll_handover.set(handover),
+            None => {}
         }
         self.cookies.lock().extend(cookies);
     }
@@ -249,6 +254,11 @@ pub(super) fn sets_cookies(parts: &Parts) -> bool {
     parts.extensions.get::<Arc<SessionContext>>().is_some_and(|context| !context.cookies.lock().is_empty())
 }
 
+/// The handover that a poll must name in its token, because it sets cookies.
+pub(super) fn poll_handover(parts: &Parts) -> Option<HandoverAddress> {
+    parts.extensions.get::<Arc<SessionContext>>()?.poll_handover.get().copied()
+}
+
 /// The redirect with which a stream must be answered, because it sets cookies.
 pub(super) fn cookie_redirect(parts: &Parts) -> Option<Redirect> {
     parts.extensions.get::<Arc<SessionContext>>()?.redirect.get().cloned()
@@ -295,6 +305,7 @@ mod tests {
             body: ReplayableBody::new(body),
             cookies: Mutex::default(),
             series: OnceLock::new(),
+            poll_handover: OnceLock::new(),
             redirect: OnceLock::new(),
             cached_identity: OnceLock::new(),
             unanswered_check: (Unavailable::Overloaded, DeferredSessionCheck::due_after(true, async {})).into(),

@@ -8,9 +8,9 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Redirect;
 
-use crate::domain::NodeId;
 use crate::forward_auth::HANDOVER_COOKIE_PREFIX;
 use crate::http::credentials::tokens_in_cookies_named;
+use crate::node::HandoverAddress;
 
 const HANDOVER_PARAMETER: &str = "handover=";
 
@@ -24,16 +24,13 @@ const SHORT_QUERY_BYTES_MAX: usize = 64;
 /// A browser follows a redirect at once. A page that keeps changing its topics would otherwise collect many cookies.
 const COOKIE_SECONDS: u8 = 3;
 
-/// Where a handover is kept: the node, and the id of the series.
-pub(super) type Address = (NodeId, u64);
-
 /// A stream that a browser has requested.
 #[derive(Debug)]
 pub(super) struct BrowserStream {
     /// The query, without its `handover`.
     pub(super) query: String,
     /// The address that an earlier redirect has given.
-    pub(super) previous: Option<Address>,
+    pub(super) previous: Option<HandoverAddress>,
     /// Whether that redirect has set a cookie. The next one must then replace it.
     has_cookie: bool,
 }
@@ -51,7 +48,11 @@ impl BrowserStream {
 
         let in_cookie = tokens_in_cookies_named(&parts.headers, &cookie_name(&query)).pop();
         let in_url = handovers.last().and_then(|pair| pair.strip_prefix(HANDOVER_PARAMETER));
-        Some(Self { query, previous: in_cookie.or(in_url).and_then(parse_address), has_cookie: in_cookie.is_some() })
+        Some(Self {
+            query,
+            previous: in_cookie.or(in_url).and_then(HandoverAddress::parse),
+            has_cookie: in_cookie.is_some(),
+        })
     }
 
     /// Whether the redirect that sets these `cookies` needs one of its own, which this request didn't have.
@@ -60,17 +61,17 @@ impl BrowserStream {
     }
 
     /// Builds the redirect that sets the application's `cookies`, and adds its own to them if it needs one.
-    pub(super) fn redirect(&self, (keeper, id): Address, cookies: &mut Vec<HeaderValue>) -> Redirect {
+    pub(super) fn redirect(&self, address: HandoverAddress, cookies: &mut Vec<HeaderValue>) -> Redirect {
         let Self { query, has_cookie, .. } = self;
         if !has_cookie && fits_in_redirect(query, cookies) {
             // The location has no path, since a proxy may have removed a prefix from it.
             let separator = if query.is_empty() { "" } else { "&" };
-            return Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{keeper}.{id}"));
+            return Redirect::temporary(&format!("?{query}{separator}{HANDOVER_PARAMETER}{address}"));
         }
 
         let name = cookie_name(query);
         let scope = if cookies.iter().any(is_cross_site) { "; SameSite=None; Secure; Partitioned" } else { "" };
-        let cookie = format!("{name}={keeper}.{id}; Max-Age={COOKIE_SECONDS}; HttpOnly{scope}");
+        let cookie = format!("{name}={address}; Max-Age={COOKIE_SECONDS}; HttpOnly{scope}");
         cookies.push(cookie.try_into().expect("letters and digits"));
         // A location that is only a fragment keeps the path and the query (RFC 3986, section 5.2.2).
         Redirect::temporary("#")
@@ -86,11 +87,6 @@ fn is_browser(headers: &HeaderMap) -> bool {
 /// Each query has its own cookie, since a page may open several streams at once.
 fn cookie_name(query: &str) -> String {
     format!("{HANDOVER_COOKIE_PREFIX}{:08x}", crc32c::crc32c(query.as_bytes()))
-}
-
-fn parse_address(text: &str) -> Option<Address> {
-    let (keeper, id) = text.split_once('.')?;
-    Some((NodeId::new(keeper.parse().ok()?), id.parse().ok()?))
 }
 
 fn fits_in_redirect(query: &str, cookies: &[HeaderValue]) -> bool {

@@ -15,7 +15,8 @@ use super::{Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamReq
 use crate::broker::frame::{self, Control, GapReason};
 use crate::broker::{Delivery, Subscription};
 use crate::diagnosis::{EndReason, POLL_SERIES};
-use crate::domain::{NodeId, Selection};
+use crate::domain::Selection;
+use crate::node::HandoverAddress;
 use crate::node::Node;
 use crate::node::history::ReadError;
 use crate::state::Machine;
@@ -35,8 +36,8 @@ pub(crate) struct PollRequest {
     pub(crate) wait: Duration,
     /// The token with which the previous poll ended.
     pub(crate) token: Option<PollToken>,
-    /// Whether this node keeps a [handover](crate::node::handovers) for the next poll.
-    pub(crate) hands_over: bool,
+    /// The [handover](crate::node::handovers) for the next poll, if this one sets cookies.
+    pub(crate) handover: Option<HandoverAddress>,
 }
 
 /// The state that a client passes from one poll to the next in the URL. Unused fields are 0, so that the URL rarely
@@ -50,8 +51,8 @@ pub(crate) struct PollToken {
     /// The cluster's count of topic deletions if the poll has reported a deletion, or else 0. An unchanged count tells
     /// the next poll that the client already knows the deletions that it finds.
     topic_deletion_count: u64,
-    /// The node that keeps a handover for the next poll, if any.
-    pub(crate) handover_keeper: Option<NodeId>,
+    /// The handover for the next poll, if any.
+    pub(crate) handover: Option<HandoverAddress>,
 }
 
 /// The state that is specific to a poll.
@@ -69,14 +70,12 @@ pub(super) struct Poll {
     /// Whether a topic deletion that this poll reports may be news to the client. Only then does it end the poll early.
     may_have_new_deletion: bool,
     has_reported_deletion: bool,
-    handover_keeper: Option<NodeId>,
+    handover: Option<HandoverAddress>,
 }
 
 impl PollToken {
-    /// The id of a new series. Others must not guess it, since it protects the series' handovers.
-    pub(crate) fn new_series() -> u64 {
-        let random = getrandom::u64().expect("the operating system has random bytes");
-        POLL_SERIES.start + random % (POLL_SERIES.end - POLL_SERIES.start)
+    fn new_series() -> u64 {
+        fastrand::u64(POLL_SERIES)
     }
 }
 
@@ -84,7 +83,7 @@ impl Poll {
     pub(super) fn new(
         node: &Node,
         request: &StreamRequest,
-        PollRequest { wait, token, hands_over }: PollRequest,
+        PollRequest { wait, token, handover }: PollRequest,
     ) -> Self {
         let opened = Instant::now();
         let watched =
@@ -104,7 +103,7 @@ impl Poll {
             may_have_new_deletion: token
                 .map_or_else(is_behind, |token| token.topic_deletion_count != topic_deletion_count),
             has_reported_deletion: false,
-            handover_keeper: hands_over.then(|| node.inner.consensus.node()),
+            handover,
         }
     }
 
@@ -150,7 +149,7 @@ impl Poll {
             series: self.series,
             presence_version,
             topic_deletion_count: if self.has_reported_deletion { self.topic_deletion_count } else { 0 },
-            handover_keeper: self.handover_keeper,
+            handover: self.handover,
         }
     }
 }
@@ -193,7 +192,7 @@ impl Stream {
         let token = if self.has_sent_ready_event {
             Some(poll.next_token(presence_version))
         } else {
-            poll.previous_token.map(|token| PollToken { handover_keeper: poll.handover_keeper, ..token })
+            poll.previous_token.map(|token| PollToken { handover: poll.handover, ..token })
         };
         if matches!(self.phase, Phase::Live) {
             self.position = self.position.max(self.subscription.resume_position().unwrap_or_default());
@@ -244,7 +243,7 @@ impl PollToken {
 impl fmt::Display for PollToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}", self.series, self.presence_version, self.topic_deletion_count)?;
-        self.handover_keeper.iter().try_for_each(|keeper| write!(f, ".{}", keeper.get()))
+        self.handover.iter().try_for_each(|handover| write!(f, ".{handover}"))
     }
 }
 
@@ -252,14 +251,18 @@ impl FromStr for PollToken {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let mut numbers = text.splitn(4, '.');
-        let mut next = || numbers.next().and_then(|number| number.parse().ok()).ok_or(());
-        let token = Self {
-            series: next()?,
-            presence_version: next()?,
-            topic_deletion_count: next()?,
-            handover_keeper: next().ok().map(NodeId::new),
-        };
+        let mut fields = text.splitn(4, '.');
+        let mut number = || fields.next().and_then(|number| number.parse().ok()).ok_or(());
+        let series = number()?;
+        let presence_version = number()?;
+        let topic_deletion_count = number()?;
+
+        // A node of 0.10.0 names only itself, and keeps its handover under the series.
+        let of_previous_release = |keeper: &str| HandoverAddress::parse(&format!("{keeper}.{series}"));
+        let handover =
+            fields.next().and_then(|text| HandoverAddress::parse(text).or_else(|| of_previous_release(text)));
+
+        let token = Self { series, presence_version, topic_deletion_count, handover };
         if POLL_SERIES.contains(&token.series) { Ok(token) } else { Err(()) }
     }
 }

@@ -68,6 +68,29 @@ async fn the_next_user_does_not_take_the_stream_of_the_previous_one_over() {
     assert_eq!(site.open_as(BROWSER, 0, &path, "session=bob").await.status(), 403);
 }
 
+/// Everybody has the cookie that the application sets, and Bob has written the URL that Ada's browser requests.
+#[tokio::test]
+async fn nothing_that_a_caller_chooses_selects_the_handover_of_another_user() {
+    let site = Site::start().await;
+    site.application.lock().headers = vec![("set-cookie", "locale=en"), ("cache-control", "no-store")];
+    let node = site.cluster.nodes[0].startup_info().node;
+
+    let long = format!("{STREAM}&padding={}", "x".repeat(3_500));
+    let name = format!("repl-handover-{:08x}", crc32c::crc32c(long.split_once('?').expect("a query").1.as_bytes()));
+    for (path, own_cookie) in [
+        (format!("{STREAM}&handover={node}.42"), String::new()),
+        (format!("{STREAM}&wait=0s&poll=1000000000000.0.0.{node}"), String::new()),
+        (format!("{STREAM}&wait=0s&poll=1000000000001.0.0.{node}.42"), String::new()),
+        (long, format!("; {name}={node}.42")),
+    ] {
+        let ada = site.open_as(BROWSER, 0, &path, &format!("locale=en; session=ada{own_cookie}")).await;
+        assert!(ada.headers().contains_key("set-cookie"), "{path}");
+
+        let bob = site.open_as(BROWSER, 0, &path, &format!("locale=en; session=bob{own_cookie}")).await;
+        assert_eq!(bob.status(), 403, "{path}");
+    }
+}
+
 /// The application may have invalidated the previous cookie, so losing the new one would sign the user out.
 #[tokio::test]
 async fn a_stream_that_can_not_use_its_handover_is_redirected_again_but_not_for_ever() {
