@@ -86,8 +86,6 @@ pub(super) struct Claims {
     pub(super) iat: Option<NumericDate>,
     iss: Option<String>,
     sub: Option<String>,
-    /// Whether the token has a `sub`, or the claim that is configured to name the user.
-    is_personal: bool,
     jti: Option<String>,
     pub(super) aud: Option<Audience>,
     repl: RightsClaim,
@@ -118,7 +116,6 @@ impl Claims {
             iat: raw.get("iat")?,
             iss: raw.get("iss")?,
             sub: name(subject)?,
-            is_personal: [subject, "sub"].into_iter().any(|claim| !matches!(name(claim), Ok(None))),
             jti: name("jti")?,
             // Amazon Cognito's access tokens have no `aud`, and name the application in `client_id` instead.
             aud: raw.get("aud")?.or_else(|| raw.get("client_id").ok().flatten().map(Audience::One)),
@@ -162,7 +159,7 @@ impl Claims {
         }
 
         let is_service = self.repl.service.unwrap_or_default();
-        let is_backend = is_service || rights.admin || !self.is_personal;
+        let is_backend = is_service || rights.admin;
         Ok(Credential {
             rights,
             data: self.repl.data(),
@@ -175,7 +172,6 @@ impl Claims {
             },
             expires_at: Some(expires_at),
             is_service,
-            is_personal: self.is_personal,
             may_lift: self.repl.lift.unwrap_or_default(),
             key: None,
             inbox_right_index,

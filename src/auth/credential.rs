@@ -16,9 +16,6 @@ pub(crate) struct Credential {
     pub(crate) data: Option<MemberData>,
     /// Whether the holder is a backend that is exempt from per-user limits.
     pub(crate) is_service: bool,
-    /// Whether the holder is a person. This can be true without a subject: for a guest's session, or for a token that
-    /// has `sub` but lacks the configured subject claim.
-    pub(super) is_personal: bool,
     /// Whether the holder may undo revocations. Doing so also requires the `admin` right.
     pub(crate) may_lift: bool,
     /// The key that verified the token. A ticket inherits the key of the token that created it.
@@ -29,7 +26,7 @@ pub(crate) struct Credential {
     pub(super) inbox_right_index: Option<usize>,
     /// Whether the rights come from the node's [templates](super::UserTemplates) instead of the token.
     pub(super) has_template_rights: bool,
-    /// Whether this is a verified token with `service`, `admin` or no `sub`. Guests, sessions and tickets never are.
+    /// Whether this is a verified token with `service` or `admin`. Guests, sessions and tickets never are.
     pub(super) is_backend: bool,
     /// How many patterns at the end of `rights.publish` the holder has only because guests have them.
     pub(super) guest_publish_count: usize,
@@ -48,8 +45,7 @@ impl Credential {
         rights: Rights,
         data: Option<MemberData>,
     ) -> Self {
-        let is_personal = identity.subject.is_some();
-        Self { identity, expires_at: Some(expires_at), rights, data, is_personal, ..Self::default() }
+        Self { identity, expires_at: Some(expires_at), rights, data, ..Self::default() }
     }
 
     /// Whether both credentials allow the same requests, as long as they are valid.
@@ -103,7 +99,7 @@ impl Credential {
     /// Whether the holder is an operator or a backend, rather than an end user.
     pub(crate) fn is_operator_or_backend(&self) -> bool {
         let rights = &self.rights;
-        rights.admin || self.is_service || !self.is_personal || rights.manage.contains(&Pattern::all())
+        rights.admin || self.is_service || rights.manage.contains(&Pattern::all())
     }
 
     /// Whether the holder is an operator or a backend. As in [`Self::key_scope`], a publish right that begins with a

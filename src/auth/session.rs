@@ -50,7 +50,6 @@ pub(super) fn accept(
 
     let rules = TokenRules { life_max: rules.life_max, inboxes: rules.inboxes, ..TokenRules::default() };
     let mut credential = claims.accept(&rules, now).map_err(|error| raw.bad_claim(error.claim(), &error))?;
-    credential.is_personal = true;
     credential.is_backend = false;
     credential.add_guest_rights(anonymous);
     Ok(Some(credential))

@@ -81,7 +81,7 @@ pub(super) fn command() -> Command {
                     switch("lift", "With --admin: allow undoing revocations (`repl revocation lift`)")
                         .requires("admin"),
                 )
-                .arg(switch("service", "Create a service token for a backend. It is exempt from per-user limits"))
+                .arg(switch("service", "Create a token for a backend. It may end topics and name senders, and is exempt from per-user limits"))
                 .arg(
                     option(
                         "expires-in",

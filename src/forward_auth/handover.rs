@@ -43,6 +43,14 @@ struct Handover<User> {
     user: Option<User>,
 }
 
+/// A user as a node of 0.10.0 expects them, with a member that was true for every session.
+#[derive(Serialize)]
+struct SentUser<'a> {
+    #[serde(flatten)]
+    credential: &'a Credential,
+    is_personal: bool,
+}
+
 /// Cookies by name and value. A name may occur twice, for different paths.
 type Cookies<'a> = BTreeMap<&'a [u8], Vec<&'a [u8]>>;
 
@@ -72,6 +80,7 @@ impl Session {
 
         let expires_at = user.and_then(|user| user.expires_at).unwrap_or(Timestamp::MAX);
         let until = expires_at.min(Timestamp::now().plus(LIFETIME));
+        let user = user.map(|credential| SentUser { credential, is_personal: true });
         serde_json::to_string(&Handover { keys, set_cookies, until, user }).ok()
     }
 

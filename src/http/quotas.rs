@@ -108,8 +108,11 @@ impl Problem {
     /// exceeds the whole quota.
     pub(super) fn quota_exceeded(limit: Limit, wait: Option<Duration>, now: Timestamp) -> Self {
         let problem = |advice: &str| {
-            let detail =
-                format!("Nothing was stored: this exceeds the quota for one user (`--{}`). {advice}", limit.setting());
+            let detail = format!(
+                "Nothing was stored: this exceeds the quota for one user (`--{}`). {advice} A backend needs a token with \
+                 `repl.service`.",
+                limit.setting()
+            );
             Self::new(ErrorCode::QuotaExceeded, detail).with("setting", limit.setting())
         };
         let Some(wait) = wait else { return problem("It is more than a whole day allows, so send less.") };

@@ -514,13 +514,24 @@ fn a_key_set_with_a_syntax_error_is_reported_as_invalid_json() {
 }
 
 #[test]
-fn a_token_with_sub_is_not_a_backend_even_if_it_lacks_the_configured_subject_claim() {
-    let verifier = verifier_with(TokenRules { subject_claim: "oid".to_owned(), ..TokenRules::default() });
-    let is_backend = |mut claims: Value| {
+fn only_a_token_that_says_so_is_a_backend() {
+    let verifier = verifier_with(TokenRules::default());
+    let room = TopicName::parse("room").expect("a name");
+
+    // Whether the token may end a topic and name a sender, may set a presence log, and is exempt from quotas.
+    for (mut claims, expected) in [
+        (json!({ "repl": { "publish": ["room"] } }), [false, false, false]),
+        (json!({ "sub": "ada", "repl": { "publish": ["room"] } }), [false, false, false]),
+        (json!({ "repl": { "publish": ["**"] } }), [false, false, true]),
+        (json!({ "repl": { "manage": ["**"] } }), [false, true, true]),
+        (json!({ "repl": { "service": true } }), [true, true, true]),
+        (json!({ "sub": "ada", "repl": { "admin": true } }), [true, true, true]),
+    ] {
         claims["exp"] = json!(NOW_SECONDS + 60);
-        verifier.verify(&sign(&claims), now()).expect("accepted").is_operator_or_backend()
-    };
-    assert_eq!([json!({}), json!({ "sub": "ada" }), json!({ "oid": "ada" })].map(is_backend), [true, false, false]);
+        let holder = verifier.verify(&sign(&claims), now()).expect("accepted");
+        let found = [holder.is_backend_in(&room), holder.is_operator_or_backend(), holder.acts_for_all_users()];
+        assert_eq!(found, expected, "{claims}");
+    }
 }
 
 /// The claims follow the examples in each issuer's documentation.

@@ -63,7 +63,7 @@ pub(crate) struct MessageBody<'a> {
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
-    /// set `end`. It needs the `manage` permission, or a backend's token. For a user's inbox (`inbox:USER`), or a
+    /// set `end`. It needs the `manage` permission, or a backend's token (`service`). For a user's inbox (`inbox:USER`), or a
     /// topic whose `endPermission` is `manage`, a backend needs that permission too.
     pub(super) end: Option<bool>,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.

@@ -32,9 +32,9 @@ async fn only_a_manager_or_a_backend_ends_a_topic_and_only_a_backend_names_a_sen
         ("room:3", Some(UnsignedToken { manage: patterns(&["room:3"]), ..writer() }), true, false),
         ("room:4", Some(UnsignedToken { service: true, ..writer() }), true, true),
         ("room:5", Some(UnsignedToken { admin: true, ..writer() }), true, true),
-        ("room:6", Some(UnsignedToken { subject: None, ..writer() }), true, true),
+        ("room:6", Some(UnsignedToken { subject: None, ..writer() }), false, false),
         ("a:public", None, false, false),
-        ("b:public", Some(UnsignedToken { subject: None, ..writer() }), false, false),
+        ("b:public", Some(UnsignedToken { service: true, ..writer() }), false, false),
     ] {
         let token = token.as_ref().map(sign);
         let send = async |request| api.send(with_token(request, token.as_deref())).await;

@@ -292,7 +292,7 @@ async fn only_operators_and_backends_set_a_presence_log_and_only_operators_set_i
     for (token, codes) in [
         (sign(&user()), [no, no]),
         (service, [ok, no]),
-        (sign(&UnsignedToken { subject: None, ..user() }), [ok, no]),
+        (sign(&UnsignedToken { subject: None, ..user() }), [no, no]),
         (sign(&UnsignedToken { manage: patterns(&["**"]), ..user() }), [ok, no]),
         (sign(&UnsignedToken { admin: true, ..user() }), [ok, ok]),
     ] {
