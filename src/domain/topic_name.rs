@@ -121,12 +121,6 @@ impl TopicName {
         &self.0
     }
 
-    /// The inbox of a user. `None` if the user id can't be a level of a name.
-    pub(crate) fn inbox(user: &UserId) -> Option<Self> {
-        let name = Self::parse(&format!("{INBOX}:{user}")).ok()?;
-        name.is_inbox().then_some(name)
-    }
-
     /// Whether this is the inbox of some user.
     pub(crate) fn is_inbox(&self) -> bool {
         let mut levels = self.levels();
@@ -178,9 +172,6 @@ mod tests {
 
     #[test]
     fn an_inbox_name_is_the_prefix_inbox_and_exactly_one_user_id() {
-        let inbox = |user: &str| TopicName::inbox(&UserId::parse(user).expect(user)).map(String::from);
-        assert_eq!(inbox("ada").as_deref(), Some("inbox:ada"));
-        assert_eq!((inbox("a:b"), inbox(&"x".repeat(250))), (None, None));
         let is_inbox = |name: &str| TopicName::parse(name).expect(name).is_inbox();
         assert!(is_inbox("inbox:ada") && is_inbox("inbox:*"));
         assert!(!["inbox", "inbox:", "inbox:a:b", "inboxes:a", "x:inbox"].into_iter().any(is_inbox));

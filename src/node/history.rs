@@ -29,7 +29,7 @@ pub(crate) struct HistoryQuery {
 }
 
 /// A page of a topic's messages.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryPage {
     /// The messages, in the requested order.
     pub(crate) messages: Vec<Arc<Message>>,

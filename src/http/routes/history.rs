@@ -20,7 +20,7 @@ use crate::http::path::TopicPath;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
-use crate::node::{HistoryPage, HistoryQuery};
+use crate::node::{HistoryError, HistoryPage, HistoryQuery};
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
 
@@ -118,7 +118,11 @@ pub(crate) async fn page(
     let before = app.position_of_cursor(before)?;
 
     let HistoryPage { messages, next } =
-        app.node.history(&topic.name, HistoryQuery { after, before, limit, reverse }).await?;
+        match app.node.history(&topic.name, HistoryQuery { after, before, limit, reverse }).await {
+            // An inbox has no topic until its first message.
+            Err(HistoryError::TopicNotFound) if app.is_inbox(&topic.name) => HistoryPage::default(),
+            page => page?,
+        };
 
     let mut page = String::from(r#"{"messages":["#);
     for (index, message) in messages.iter().enumerate() {

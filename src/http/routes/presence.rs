@@ -96,7 +96,9 @@ pub(crate) async fn subscriber_count(
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     _: CurrentData,
 ) -> Result<Json<SubscriberCountBody>, Problem> {
-    app.node.topic_info(&topic).ok_or_else(Problem::topic_not_found)?;
+    if !app.node.knows_topic(&topic) && !app.is_inbox(&topic) {
+        return Err(Problem::topic_not_found());
+    }
     let SubscriberCount { streams, complete } = app.node.occupancy(&topic).await;
     Ok(Json(SubscriberCountBody { topic: topic.into(), streams, complete }))
 }

@@ -248,7 +248,7 @@ pub(crate) async fn stream_one_topic(
     }
 
     let is_resumed = matches!(request.start, Start::Cursor(_));
-    let mut opened = app.admit_and_open_stream(StreamRequest { recheck_interval, ..request }, &requester).await;
+    let mut opened = app.admit_and_open_stream(StreamRequest { recheck_interval, ..request }, &requester);
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
         // Confirm that the topic is missing before sending a 404: this node may lag behind, and an `EventSource` never
@@ -259,7 +259,9 @@ pub(crate) async fn stream_one_topic(
             Some(false) if app.node.has_topic_ended_and_expired(&topic) => {
                 return Err(Problem::topic_ended_and_expired());
             }
-            Some(false) if app.node.creates_topic(&topic) => stream.limit_wait_for_topic_creation(&topic),
+            Some(false) if app.is_inbox(&topic) || app.node.creates_topic(&topic) => {
+                stream.limit_wait_for_topic_creation(&topic);
+            }
             Some(false) => return Err(Problem::topic_not_found()),
             None => return Err(Problem::retry_later(requester.kind)),
         }
@@ -336,9 +338,8 @@ pub(crate) async fn stream_many_topics(
 
     let request = if wants_detailed_gaps { request.with_detailed_gaps() } else { request };
     let poll = poll.to_poll_request(&requester);
-    let opened = app
-        .admit_and_open_stream(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester)
-        .await;
+    let opened =
+        app.admit_and_open_stream(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester);
     Ok(stream_response(
         &app,
         StreamRoute::MultiTopic,
@@ -412,14 +413,13 @@ pub(crate) struct StreamPermits {
 }
 
 impl App {
-    async fn admit_and_open_stream(
+    fn admit_and_open_stream(
         &self,
         mut request: StreamRequest,
         requester: &Requester,
     ) -> Result<StreamWithPermits, OpenError> {
         let permits = self.acquire_stream_permits(requester)?;
         request.subscriber = requester.subscriber();
-        self.node.ensure_inbox(&request).await;
         Ok((self.node.open_stream(request)?, permits))
     }
 

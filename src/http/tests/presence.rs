@@ -217,7 +217,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 }
 
 #[tokio::test]
-async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
+async fn an_inbox_is_created_when_anyone_writes_to_it_and_can_be_read_before() {
     // Inboxes are the per-user topics `inbox:USER`.
     let api = Api::with(with_token_rules(TokenRules { inboxes: true, ..TokenRules::default() })).await;
     let [ada, bob] = ["ada", "bob"].map(|user| sign(&UnsignedToken { subject: Some(user.to_owned()), ..new_token() }));
@@ -226,8 +226,14 @@ async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
 
     assert_eq!(api.send_as(&bob, publish("inbox:ada")).await.status, StatusCode::CREATED);
     assert_eq!(api.get_as(&ada, "/topics/inbox:ada/messages").await.at("/messages/0/value"), "psst");
-    assert_eq!(api.send_as(&bob, read("inbox:bob")).await.status, StatusCode::OK);
+
+    let mut stream = api.get_raw("/topics/inbox:bob/sse", Some(&bob)).await.into_body();
+    read_until(&mut stream, "repl.ready").await;
+    assert_eq!(api.get_as(&bob, "/topics/inbox:bob/messages").await.at("/messages"), json!([]));
+    assert_eq!(api.get_as(&bob, "/topics/inbox:bob/occupancy").await.at("/streams"), 1);
+    assert_eq!(api.get_as(&bob, "/topics/inbox:bob").await.code(), "topic-not-found");
     assert_eq!(api.send_as(&ada, publish("inbox:bob")).await.status, StatusCode::CREATED);
+    read_until(&mut stream, "psst").await;
 
     // Only its owner may read it, it can't be created otherwise, and publishing creates no other topics.
     assert_eq!(api.send_as(&bob, read("inbox:ada")).await.code(), "forbidden");

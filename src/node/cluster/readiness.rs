@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::control::readiness::{NotReady, ProbeFailure, readiness};
+use crate::control::readiness::ProbeFailure;
 use crate::node::Node;
 
 /// How long a request waits while a snapshot is loaded. That is enough for a small snapshot, and less than a probe's
@@ -12,14 +12,6 @@ use crate::node::Node;
 const SNAPSHOT_LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Node {
-    /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
-    ///
-    /// # Errors
-    /// The reason why it is not ready.
-    pub(crate) fn readiness(&self) -> Result<(), NotReady> {
-        readiness(&self.inner.observer.state())
-    }
-
     /// Whether this node is loading a snapshot. Meanwhile, any read of the state machine blocks its thread.
     pub(crate) fn is_loading(&self) -> bool {
         self.inner.consensus.replica().is_loading()
@@ -31,7 +23,7 @@ impl Node {
         !self.is_loading() || Box::pin(timeout(SNAPSHOT_LOAD_WAIT_MAX, loaded)).await == Ok(true)
     }
 
-    /// Answers a readiness probe. It succeeds if this node [serves](Self::readiness), and a rolling restart may go on
+    /// Answers a readiness probe. It succeeds if this node serves, and a rolling restart may go on
     /// to stop the next node.
     pub(crate) fn probe(&self) -> Result<(), ProbeFailure> {
         let cluster = self.inner.observer.state();

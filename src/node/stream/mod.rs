@@ -84,7 +84,7 @@ use super::{CpuAccount, Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::control::readiness::serves_streams;
-use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const VALIDATE_CURSOR_AFTER: Duration = Duration::from_secs(2);
@@ -284,15 +284,6 @@ impl Node {
             let has_ended = |topic: &&TopicName| machine.final_position(topic).is_some_and(|last| last <= position);
             selection.topics.iter().filter(has_ended).cloned().collect()
         })
-    }
-
-    /// Creates a user's own topic, `inbox:USER`, when they subscribe. If that fails now, the first publish creates it.
-    pub(crate) async fn ensure_inbox(&self, request: &StreamRequest) {
-        let inbox = request.presence_user.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
-        let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
-        if self.inner.settings.new_topics.inboxes && !self.knows_topic(&inbox) && self.readiness().is_ok() {
-            let _ = self.create_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
-        }
     }
 
     fn names_presence_topic(&self, selection: &Selection) -> bool {
