@@ -45,7 +45,9 @@ fn banner(started: &StartupReport) -> String {
     } else {
         String::new()
     };
-    let (auth, token, header) = if *requires_auth {
+    let (auth, token, header) = if started.serves_only_hub {
+        ("only the Mercure hub is served; set REPL_TOKEN_SECRET for the API and the console".to_owned(), "", "")
+    } else if *requires_auth {
         (
             "token required, except where anonymous access is allowed (repl token --help)".to_owned(),
             TOKEN,
@@ -55,7 +57,7 @@ fn banner(started: &StartupReport) -> String {
         (format!("off: everyone who can reach {} can publish and read", started.listen), "", "")
     };
 
-    format!(
+    let addresses = format!(
         "repl {version}, node {node} of cluster {cluster}
 
   clients  {url}{remote_hint}
@@ -65,7 +67,14 @@ fn banner(started: &StartupReport) -> String {
   data     {data_dir}
   auth     {auth}
 
-{token}To try it, subscribe to a topic:
+"
+    );
+    if started.serves_only_hub {
+        return addresses;
+    }
+
+    format!(
+        "{addresses}{token}To try it, subscribe to a topic:
 
   curl -N{header} '{example_url}/sse?topic=hello'
 
@@ -101,10 +110,13 @@ mod tests {
             data_dir: "/var/lib/repl".into(),
             serves_tls: false,
             asks_for_tokens: false,
+            serves_only_hub: false,
         };
         golden::check("banner.txt", &banner(&advertised));
         let with_tokens = StartupReport { asks_for_tokens: true, ..advertised.clone() };
         golden::check("banner-tokens.txt", &banner(&with_tokens));
+        let hub = banner(&StartupReport { serves_only_hub: true, ..with_tokens });
+        assert!(hub.contains("set REPL_TOKEN_SECRET") && !hub.contains("curl"), "{hub}");
         let encrypted = StartupReport { serves_tls: true, ..advertised.clone() };
         golden::check("banner-tls.txt", &banner(&encrypted));
         // The URL is on loopback although the node listens on all interfaces, so other machines can't use it.

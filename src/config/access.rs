@@ -8,8 +8,8 @@ use crate::domain::ClaimRule;
 pub(crate) const NONE: &str = "none";
 
 impl Config {
-    /// Whether clients are authenticated. If other machines can reach the Mercure hub, the rest of the API requires
-    /// tokens too, even if it has no token keys.
+    /// Whether clients are authenticated. Beside a Mercure hub, the rest of the API requires tokens too, even if it
+    /// has no token keys.
     pub(crate) fn requires_auth(&self) -> bool {
         self.has_keys() || self.has_anonymous_rights()
     }
@@ -17,6 +17,11 @@ impl Config {
     /// Whether the operator has configured who may use the API, and not just the Mercure hub.
     pub(crate) fn protects_api(&self) -> bool {
         self.has_token_keys() || self.auth_url.is_some() || self.has_anonymous_rights()
+    }
+
+    /// Whether the API requires credentials although the node can verify none, since it has only the keys of a hub.
+    pub(crate) fn serves_only_hub(&self) -> bool {
+        self.has_public_hub() && !self.protects_api()
     }
 
     /// Whether every client has full access, although the operator hasn't asked for that with `--insecure`.
@@ -56,9 +61,16 @@ impl Config {
         !self.token_key_file.is_empty() || !self.token_secret_file.is_empty() || self.token_jwks_url.is_some()
     }
 
-    /// Whether the API is protected by token keys, forward auth, or the keys of a hub that other machines can reach.
+    /// Whether the API is protected by token keys, forward auth, or the keys of a hub.
     pub(super) fn has_keys(&self) -> bool {
-        self.has_token_keys() || self.auth_url.is_some() || (self.is_mercure_enabled() && self.is_exposed())
+        self.has_token_keys() || self.auth_url.is_some() || self.has_public_hub()
+    }
+
+    /// Whether the node has a Mercure hub that others may reach. A proxy can make any address public, so only a node
+    /// for development on loopback has none.
+    fn has_public_hub(&self) -> bool {
+        let is_for_development = self.temporary && is_loopback(self.listen.ip());
+        self.is_mercure_enabled() && !self.insecure && !is_for_development
     }
 
     /// Whether other machines can reach the client port, and the operator hasn't declared them trusted with

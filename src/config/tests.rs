@@ -47,10 +47,17 @@ fn check_file_refused(file: &str, expected: &str) {
 }
 
 #[test]
-fn a_public_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
+fn a_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
     let hub = "--mercure-publisher-key-file=key --mercure-anonymous=true";
-    assert!(!settings("", hub).requires_auth());
-    assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).requires_auth());
+    for (others, expected) in [
+        ("", true),
+        ("--listen=0.0.0.0:7375", true),
+        ("--listen=0.0.0.0:7375 --temporary=true", true),
+        ("--temporary=true", false),
+        ("--insecure=true", false),
+    ] {
+        assert_eq!(settings("", &format!("{hub} {others}")).requires_auth(), expected, "{others}");
+    }
     let alone = "--mercure-publisher-key-file also needs --mercure-subscriber-key-file";
     check_refused("--mercure-publisher-key-file=key", alone);
 }
@@ -228,11 +235,10 @@ fn rejected_claims_must_be_well_formed_and_need_a_key() {
 }
 
 #[test]
-fn with_only_mercure_keys_an_empty_token_secret_is_refused_unless_the_api_requires_auth() {
+fn with_only_mercure_keys_an_empty_token_secret_is_accepted_since_the_api_stays_closed() {
     let hub = "--mercure-publisher-key-file=k --mercure-anonymous=true --mercure-issuer=a REPL_MERCURE_SUBSCRIBER_KEY=";
     try_load("", hub).expect("a hub alone");
-    try_load("", &format!("{hub} REPL_TOKEN_SECRET=")).expect_err("the API is open");
-    try_load("", &format!("{hub} REPL_TOKEN_SECRET= --listen=0.0.0.0:7375")).expect("the API is closed");
+    try_load("", &format!("{hub} REPL_TOKEN_SECRET=")).expect("the API is closed");
 }
 
 #[test]

@@ -89,7 +89,8 @@ impl Api {
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let is_http2 = request.version() == Version::HTTP_2;
         let uri = request.uri().clone();
-        let page = origin::credentialed_origin(&self.app.options.cors_origins, request.headers());
+        let page_beyond_reach = local::foreign_page(&self.app.options, request.headers());
+        let mut page = origin::credentialed_origin(&self.app.options.cors_origins, request.headers());
         let foreign_origin = origin::foreign_origin(&uri, request.headers());
         let attribution = RefusalAttribution::default();
         request.extensions_mut().insert(attribution.clone());
@@ -110,6 +111,15 @@ impl Api {
 
         if route.starts_with("/.well-known/") {
             hub::adapt_cors(method, is_preflight, &mut response);
+        }
+
+        // A page that the node doesn't serve may send its request, so that it can read why.
+        let is_local_only = response.extensions().get().map(Problem::error_code) == Some(ErrorCode::LocalOnly);
+        if is_local_only {
+            self.refused_origins.note_local_only(page_beyond_reach.as_deref());
+        }
+        if page_beyond_reach.is_some() && (is_local_only || is_preflight && method == "OPTIONS") {
+            page = foreign_origin.clone();
         }
         origin::allow_credentials(page, &mut response);
         echo::bound_cors_headers(&mut response);
@@ -190,7 +200,10 @@ impl Service<Request> for AdmissionRouter {
 
     fn call(&mut self, request: Request) -> Self::Future {
         let options = &self.app.options;
-        if let Err(problem) = local::check(options, &request).and_then(|()| origin::check_host(options, &request)) {
+        let checked = local::check(options, &request)
+            .and_then(|()| origin::check_host(options, &request))
+            .and_then(|()| local::check_page(options, &request));
+        if let Err(problem) = checked {
             return Either::Right(ready(Ok(problem.into_response())).boxed());
         }
 

@@ -103,7 +103,7 @@ catalogue! {
     /// The request was authenticated with a cookie, but came from a page whose origin isn't allowed.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
     OriginNotAllowed: FORBIDDEN, "origin-not-allowed", "Pages of this origin may not use the cookie";
-    /// The node has no authentication, so it serves only its own machine, and a proxy has forwarded the request from elsewhere.
+    /// The node has no authentication, so it serves only its own machine, and a proxy has forwarded the request from elsewhere, or it comes from a web page that isn't on localhost.
     /// Give the node a key for tokens. Or start it with `--insecure`, which lets everyone who reaches the proxy read, publish and delete.
     LocalOnly: FORBIDDEN, "local-only", "The node serves only its own machine";
     /// The API has no such path.

@@ -1,9 +1,13 @@
 //! A node without authentication serves only its own machine.
 //!
 //! It listens on loopback, so others can reach it only through a proxy. The development proxies of Vite and Next.js
-//! forward requests from this machine, and say so.
+//! forward requests from this machine, and say so. A proxy may also say nothing, but a browser still names the page that
+//! a request comes from.
 
 use axum::extract::Request;
+use axum::http::HeaderMap;
+use axum::http::header::{ORIGIN, REFERER};
+use url::{Host, Url};
 
 use super::limits::{Remote, forwarded_addresses, forwarded_hosts, is_forwarded};
 use super::origin::{self, is_loopback_host, without_port};
@@ -20,24 +24,69 @@ pub(crate) enum Reach {
     MachineDirectly,
 }
 
-/// Refuses a request from beyond the node's reach. Health checks reveal nothing, and the Mercure hub has its own keys.
+/// Refuses a request from beyond the node's reach.
 pub(super) fn check(options: &Options, request: &Request) -> Result<(), Problem> {
-    let is_exempt = |path: &str| matches!(path, "/livez" | "/readyz") || path.starts_with("/.well-known/");
     let is_served = match options.reach {
         Reach::Everyone => true,
-        _ if is_exempt(request.uri().path()) => true,
+        _ if is_health_check(request.uri().path()) => true,
         Reach::Machine => is_local(options, request),
         Reach::MachineDirectly => is_local(options, request) && !is_forwarded(request.headers()),
     };
     if is_served {
         return Ok(());
     }
-    Err(Problem::new(
-        ErrorCode::LocalOnly,
-        "This node has no authentication, so it serves only its own machine, but this request has come through a proxy or \
-         names another host. Give the node a key for tokens (REPL_TOKEN_SECRET or --token-key-file), or start it \
-         with --insecure to let everyone read, publish and delete.",
-    ))
+    Err(refusal("has come through a proxy or names another host"))
+}
+
+/// Refuses the request of a page from elsewhere. Such a page may still link to the console and the manual.
+pub(super) fn check_page(options: &Options, request: &Request) -> Result<(), Problem> {
+    let path = request.uri().path();
+    if foreign_page(options, request.headers()).is_none() || is_health_check(path) || is_document(path) {
+        return Ok(());
+    }
+    Err(refusal("comes from a page that isn't on localhost"))
+}
+
+/// The origin of the web page that has sent a request, if that page is beyond the node's reach.
+pub(super) fn foreign_page(options: &Options, headers: &HeaderMap) -> Option<String> {
+    if options.reach == Reach::Everyone {
+        return None;
+    }
+
+    let pages = [ORIGIN, REFERER].into_iter().filter_map(|name| Url::parse(headers.get(name)?.to_str().ok()?).ok());
+    let mut web_pages = pages.filter(|page| matches!(page.scheme(), "http" | "https"));
+    web_pages.find(|page| !is_local_page(page)).map(|page| page.origin().ascii_serialization())
+}
+
+fn refusal(cause: &str) -> Problem {
+    let detail = format!(
+        "This node has no authentication, so it serves only its own machine, but this request {cause}. Give the node a \
+         key for tokens (REPL_TOKEN_SECRET or --token-key-file), or start it with --insecure to let everyone read, \
+         publish and delete."
+    );
+    Problem::new(ErrorCode::LocalOnly, detail)
+}
+
+/// Health checks reveal nothing.
+fn is_health_check(path: &str) -> bool {
+    matches!(path, "/livez" | "/readyz")
+}
+
+/// Whether the path is that of a page or file of the console or the manual, which has none of the node's data.
+fn is_document(path: &str) -> bool {
+    matches!(path, "/" | "/console" | "/console/" | "/docs" | "/openapi.json")
+        || path.starts_with("/docs/")
+        || path.starts_with("/problems/")
+        || path.strip_prefix("/console/").is_some_and(|file| file.contains('.'))
+}
+
+/// Servers for development print the address that they listen on, such as `http://0.0.0.0:8000`, which leads to loopback.
+fn is_local_page(page: &Url) -> bool {
+    match page.host() {
+        Some(Host::Ipv4(address)) if address.is_unspecified() => true,
+        Some(Host::Ipv6(address)) if address.is_unspecified() => true,
+        _ => page.host_str().is_some_and(|host| is_local_host(host.trim_end_matches('.'))),
+    }
 }
 
 fn is_local(options: &Options, request: &Request) -> bool {

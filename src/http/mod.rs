@@ -116,6 +116,8 @@ pub(crate) struct Options {
     /// The listener is bound to loopback: only requests whose `Host` names loopback are served.
     pub(crate) loopback_only: bool,
     pub(crate) reach: Reach,
+    /// Whether the node has only the keys of a Mercure hub, so that no credential opens the rest of the API.
+    pub(crate) serves_only_hub: bool,
     /// Origins whose pages may use the API, besides those of this machine.
     pub(crate) cors_origins: Vec<Origin>,
     /// Verifies tokens and determines their rights. Without a verifier, everyone may do everything.
@@ -144,6 +146,7 @@ impl Default for Options {
         Self {
             loopback_only: true,
             reach: Reach::Everyone,
+            serves_only_hub: false,
             cors_origins: Vec::new(),
             auth: None,
             forward_auth: None,

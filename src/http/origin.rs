@@ -219,8 +219,8 @@ pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Pro
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
         return Err(Problem::new(
             ErrorCode::HostNotAllowed,
-            "This node listens only on loopback. Use localhost, 127.0.0.1, [::1] or the host in --advertise. A proxy \
-             must also send one of these names in the `Host` header.",
+            "This node listens only on loopback. Use localhost, 127.0.0.1, [::1] or the host in --advertise, which \
+             also needs a key for tokens or --insecure. A proxy must send one of these names in the `Host` header.",
         ));
     }
     Ok(())

@@ -42,6 +42,17 @@ impl RefusedOrigins {
             warn!(origin, "refused a web page: if it is yours, allow its origin with --cors-origin");
         }
     }
+
+    /// Logs that a node without a key has refused a request from elsewhere. `origin` is that of its page, if it has one.
+    pub(super) fn note_local_only(&self, origin: Option<&str>) {
+        let origin = origin.filter(|origin| origin.len() <= ORIGIN_BYTES_MAX);
+        if self.0.allow_key(origin.unwrap_or_default()) {
+            warn!(
+                origin,
+                "refused a request from beyond this machine: give the node a key (REPL_TOKEN_SECRET), or start it with --insecure"
+            );
+        }
+    }
 }
 
 #[cfg(test)]

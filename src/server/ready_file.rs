@@ -55,6 +55,7 @@ mod tests {
             data_dir: "d".into(),
             serves_tls: false,
             asks_for_tokens: true,
+            serves_only_hub: false,
         };
         write(&path, &report).expect("written");
         let json: serde_json::Value = serde_json::from_slice(&fs::read(&path).expect("read")).expect("JSON");

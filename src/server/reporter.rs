@@ -82,6 +82,7 @@ impl Reporter<'_> {
             data_dir: self.data_dir.clone(),
             serves_tls: self.config.tls_cert.is_some(),
             asks_for_tokens: self.config.requires_auth(),
+            serves_only_hub: self.config.serves_only_hub(),
         }
     }
 }

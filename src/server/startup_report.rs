@@ -41,4 +41,7 @@ pub struct StartupReport {
     pub serves_tls: bool,
     /// Whether clients must authenticate.
     pub asks_for_tokens: bool,
+    /// Whether the node has only the keys of a Mercure hub, so that no token opens the rest of the API.
+    #[serde(skip)]
+    pub(crate) serves_only_hub: bool,
 }

@@ -67,6 +67,11 @@ impl FromRequestParts<Arc<App>> for Caller {
         if let Some(known) = parts.extensions.get::<Self>() {
             return Ok(known.clone());
         }
+        if app.options.serves_only_hub {
+            let detail = "This node has only the keys of a Mercure hub, and all other routes need a token of their own. \
+                          Start the node with REPL_TOKEN_SECRET, and send a token that is signed with it (`repl token create`).";
+            return Err(Problem::new(ErrorCode::Unauthenticated, detail));
+        }
 
         let caller = Self::identify(app, verifier, parts)
             .await

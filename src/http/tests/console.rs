@@ -42,7 +42,7 @@ async fn each_file_has_its_media_type_and_no_other_file_is_served() {
         let header = |name| file.headers().get(name).and_then(|value| value.to_str().ok());
         assert_eq!(header("content-type"), Some(kind), "{path}");
         assert_eq!(header("x-content-type-options"), Some("nosniff"), "{path}");
-        assert_eq!(header("referrer-policy"), Some("no-referrer"), "{path}");
+        assert_eq!(header("referrer-policy"), Some("same-origin"), "{path}");
         assert_eq!(header("cache-control"), Some("no-cache"), "{path}");
     }
     for path in ["/console/mod.rs", "/console/..%2fCargo.toml", "/console/a/b"] {

@@ -82,7 +82,7 @@ async fn a_data_dir_path_with_an_unexpanded_variable_is_refused_unless_it_alread
 #[tokio::test]
 async fn a_refused_origin_is_logged_once() {
     let mut cluster = Cluster::without_nodes(&[]);
-    cluster.add(&["--cors-origin", "https://allowed.example"]).await;
+    cluster.add(&["--insecure", "--cors-origin", "https://allowed.example"]).await;
     for (page, site) in
         [("allowed", "cross-site"), ("own", "same-origin"), ("a", "same-site"), ("a", "same-site"), ("b", "cross-site")]
     {

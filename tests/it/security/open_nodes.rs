@@ -29,6 +29,19 @@ async fn a_request_from_elsewhere_is_refused_unless_the_node_is_insecure_or_temp
 }
 
 #[tokio::test]
+async fn with_only_mercure_keys_the_rest_of_the_api_is_closed_on_loopback_too() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    let key = cluster.write_token_secret();
+    cluster.add(&["--mercure-publisher-key-file", &key, "--mercure-subscriber-key-file", &key]).await;
+
+    let refusal = cluster.client.get(cluster.url(0), "/streams").await.expect(401);
+    assert!(refusal.text.contains("REPL_TOKEN_SECRET"), "{}", refusal.text);
+    cluster.client.get(cluster.url(0), "/").await.expect(200);
+    // The admin socket needs no token.
+    assert!(cluster.nodes[0].admin(&["status"]).await.contains("leader"));
+}
+
+#[tokio::test]
 async fn a_node_that_has_required_credentials_starts_without_them_only_if_it_is_insecure() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();

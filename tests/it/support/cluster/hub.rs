@@ -27,11 +27,11 @@ impl KeyFile {
         Self(file)
     }
 
-    /// The arguments that make a node a hub, followed by `more`.
+    /// The arguments that make a node a hub whose other routes are open, followed by `more`.
     pub(crate) fn arguments<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
         let file = self.0.path().to_str().expect("a UTF-8 path");
         let keys = ["--mercure-publisher-key-file", file, "--mercure-subscriber-key-file", file];
-        [&keys[..], &["--mercure-anonymous", "--mercure-legacy-tokens"], more].concat()
+        [&keys[..], &["--mercure-anonymous", "--mercure-legacy-tokens", "--insecure"], more].concat()
     }
 }
 

@@ -114,6 +114,8 @@ impl Cluster {
 
         // In a virtual network, nodes don't listen on loopback, so they need a cluster secret and `--insecure`.
         if network.is_some() {
+            // A flag can be given only once.
+            self.arguments.retain(|argument| argument != "--insecure");
             self.arguments.push("--insecure".to_owned());
             self.share_secret();
         }
