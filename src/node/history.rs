@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::Node;
 use crate::consensus::Replica;
 use crate::domain::{Message, Position, TopicName};
-use crate::state::{CodecError, HistoryRange, MessageSource, PageLimit, TopicId, rows};
+use crate::state::{CodecError, HistoryRange, MessageSource, Page, PageLimit, TopicId, rows};
 use crate::storage::StoreError;
 use crate::task;
 
@@ -62,19 +62,20 @@ impl ReadError {
 }
 
 impl Node {
+    /// The number and the size of the messages that a page would have now.
+    pub(crate) fn measure_page(&self, topic: &TopicName, query: HistoryQuery) -> (usize, usize) {
+        let page = self.plan_page(topic, query).unwrap_or_default();
+        (page.sources.len(), page.bytes.try_into().expect("a few megabytes"))
+    }
+
     /// A page of a topic's history.
     ///
     /// # Errors
     /// There is no such topic, or the disk fails.
     pub(crate) async fn history(&self, topic: &TopicName, query: HistoryQuery) -> Result<HistoryPage, HistoryError> {
         let replica = self.inner.consensus.replica();
-        let HistoryQuery { after, before, limit, reverse } = query;
-        let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
-        let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
-
         loop {
-            let page = replica.read(|machine| machine.history(topic, range, limit));
-            let page = page.ok_or(HistoryError::TopicNotFound)?;
+            let page = self.plan_page(topic, query).ok_or(HistoryError::TopicNotFound)?;
 
             // If more messages follow, the next page continues from this page's last message.
             let next = if page.more { page.sources.last().map(MessageSource::position) } else { None };
@@ -82,6 +83,13 @@ impl Node {
                 return Ok(HistoryPage { messages, next });
             }
         }
+    }
+
+    fn plan_page(&self, topic: &TopicName, query: HistoryQuery) -> Option<Page> {
+        let HistoryQuery { after, before, limit, reverse } = query;
+        let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
+        let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
+        self.inner.consensus.replica().read(|machine| machine.history(topic, range, limit))
     }
 }
 

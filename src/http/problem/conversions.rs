@@ -7,6 +7,7 @@ use crate::domain::{
     TopicNameError, UserIdError, json_error,
 };
 use crate::http::ErrorCode;
+use crate::http::server::ReservationLost;
 use crate::mercure::{SelectorError, UpdateError};
 use crate::node::{
     AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX, WriteError,
@@ -210,6 +211,15 @@ impl From<HubTokenError> for Problem {
             HubTokenError::Token(error) => error.into(),
             _ => Self::invalid_token(error.reason(), error_as_sentence(&error)),
         }
+    }
+}
+
+impl From<ReservationLost> for Problem {
+    fn from(_: ReservationLost) -> Self {
+        Self::new(
+            ErrorCode::NotReady,
+            "Too many large responses are under way. Send fewer requests at once, and try again.",
+        )
     }
 }
 

@@ -19,12 +19,16 @@ use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::path::TopicPath;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
+use crate::http::server::ResponseRoom;
 use crate::http::{App, ErrorCode, Problem};
 use crate::node::{HistoryError, HistoryPage, HistoryQuery};
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
 
 const PAGE_MESSAGES_DEFAULT: usize = 100;
+
+/// Usually enough for the JSON of a message without its value.
+const MESSAGE_FIELDS_BYTES: usize = 192;
 
 /// A position in the cluster's order of messages. Opaque: send it back exactly as it was received.
 #[derive(Debug, ToSchema)]
@@ -112,20 +116,24 @@ pub(crate) async fn page(
     QueryString(query): QueryString<MessagesQuery>,
     AcceptsGzip(accepts_gzip): AcceptsGzip,
     _: CurrentData,
+    room: ResponseRoom,
 ) -> Result<Response, Problem> {
     let MessagesQuery { after, before, limit, reverse, wants_gzip } = query;
     let after = app.position_of_cursor(after)?;
     let before = app.position_of_cursor(before)?;
 
-    let HistoryPage { messages, next } =
-        match app.node.history(&topic.name, HistoryQuery { after, before, limit, reverse }).await {
-            // An inbox has no topic until its first message.
-            Err(HistoryError::TopicNotFound) if app.is_inbox(&topic.name) => HistoryPage::default(),
-            page => page?,
-        };
+    let query = HistoryQuery { after, before, limit, reverse };
+    let (count, bytes) = app.node.measure_page(&topic.name, query);
+    let reservation = room.reserve(bytes + count * MESSAGE_FIELDS_BYTES).await;
+
+    let HistoryPage { messages, next } = match app.node.history(&topic.name, query).await {
+        // An inbox has no topic until its first message.
+        Err(HistoryError::TopicNotFound) if app.is_inbox(&topic.name) => HistoryPage::default(),
+        page => page?,
+    };
 
     let mut page = String::from(r#"{"messages":["#);
-    for (index, message) in messages.iter().enumerate() {
+    for (index, message) in messages.into_iter().enumerate() {
         if index > 0 {
             page.push(',');
         }
@@ -138,9 +146,10 @@ pub(crate) async fn page(
         let _ = write!(page, r#","next":"{next}""#);
     }
     page.push_str("}\n");
+    page.shrink_to_fit();
 
     if wants_gzip && accepts_gzip && gzip::may_share_dictionary(&topic.name) {
-        let page = gzip::compress(page.as_bytes(), &app.node, requester.cpu_account()).await;
+        let page = reservation.finish_with(gzip::compress(page.as_bytes(), &app.node, requester.cpu_account())).await?;
         return Ok(([(CONTENT_TYPE, JSON)], AppendHeaders(gzip::HEADERS), page).into_response());
     }
     Ok(([(CONTENT_TYPE, JSON)], page).into_response())
@@ -160,8 +169,7 @@ impl App {
 
     /// A message as a line of JSON.
     pub(crate) fn message_json(&self, message: &crate::domain::Message) -> String {
-        // 192 bytes are usually enough for the other fields.
-        let mut json = String::with_capacity(message.value.as_str().len() + 192);
+        let mut json = String::with_capacity(message.value.as_str().len() + MESSAGE_FIELDS_BYTES);
         message.write_json(self.node.epoch(), &mut json);
         json.push('\n');
         json

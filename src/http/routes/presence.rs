@@ -16,6 +16,7 @@ use crate::http::access::{self, Caller, CurrentData, Topic, User};
 use crate::http::body::Json;
 use crate::http::path::{TopicPath, UserPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
+use crate::http::server::ResponseRoom;
 use crate::http::{App, ErrorCode, Problem};
 use crate::node::{PresenceTargets, SubscriberCount};
 use crate::state::PresentUser;
@@ -65,7 +66,11 @@ pub(crate) async fn topic_presence(
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     QueryString(query): QueryString<MembersQuery>,
     _: CurrentData,
+    room: ResponseRoom,
 ) -> Result<Json<RosterBody>, Problem> {
+    let member_count = app.node.roster(&topic, None, 0).map_or(0, |roster| roster.count);
+    let _reservation = room.reserve(member_count.min(query.limit) * MemberData::LEN_BYTES_MAX).await;
+
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
     let mut roster = roster.ok_or_else(|| match topic.as_str() {
         _ if app.node.knows_topic(&topic) => Problem::presence_off(),

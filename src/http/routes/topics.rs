@@ -21,6 +21,7 @@ use crate::http::body::Json;
 use crate::http::path::{self, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
+use crate::http::server::ResponseRoom;
 use crate::http::{App, Problem};
 use crate::node::Created;
 use crate::state::{Search, TopicInfo};
@@ -69,10 +70,16 @@ pub(crate) async fn list(
     requester: Requester,
     QueryString(query): QueryString<TopicsQuery>,
     _: CurrentData,
+    room: ResponseRoom,
 ) -> Result<Response, Problem> {
+    /// A topic as the search finds it, and as JSON.
+    const TOPIC_BYTES: usize = 512;
+
     let search =
         Search::new(requester.caller.visible_patterns_within(&Pattern::all())?).within(query.prefix, query.after);
-    let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.cpu_account()).await;
+    let reservation = room.reserve(query.limit * TOPIC_BYTES).await;
+    let searching = app.node.search(search, |_| true, query.limit + 1, requester.cpu_account());
+    let mut topics = reservation.finish_with(searching).await?;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
 
     let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::UnusableCookies(..)).then_some(true);

@@ -22,6 +22,7 @@ use tracing::debug;
 
 use super::admission::{ConnectionAdmission, PerIpCharges};
 use super::body::{RequestBody, ResponseBody, StreamBody};
+use super::budget::{Budget, CHUNK_BYTES};
 use super::connection_state::ConnectionState;
 use super::drive::{Protocol, drive};
 use super::linger::linger;
@@ -60,8 +61,9 @@ where
     let state = Arc::new(ConnectionState::new(&server.limits));
     let next = SocketTakeover::default();
     let admission = ConnectionAdmission::new(&server.admission, remote, ip_charges);
+    let budget = Budget::new(&server.pool, remote.address);
     let service = service_fn(|request: Request<Incoming>| {
-        handle(request, remote, &state, &admission, Arc::clone(&next), Arc::clone(server))
+        handle(request, remote, &state, &admission, Arc::clone(&budget), Arc::clone(&next), Arc::clone(server))
     });
 
     let stall_timeout = server.limits.write_stall_timeout;
@@ -109,13 +111,14 @@ fn handle<S: Service>(
     remote: Remote,
     state: &Arc<ConnectionState>,
     admission: &ConnectionAdmission,
+    budget: Arc<Budget>,
     next: SocketTakeover<S::Stream>,
     server: Arc<Server<S>>,
 ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + use<S> {
     let version = request.version();
     let in_flight = state.begin_request(version);
     let (mut head, body) = request.into_parts();
-    server.attach_client_info(&mut head, remote, admission);
+    server.attach_client_info(&mut head, remote, admission, &budget);
     let (body, is_read) = RequestBody::new(body);
     let state = Arc::clone(state);
 
@@ -139,7 +142,7 @@ fn handle<S: Service>(
                     in_flight.leave_body_unread();
                 }
                 let response = match response {
-                    ServiceResponse::Complete(response) => response,
+                    ServiceResponse::Complete(response) => hold_if_large(response, &budget).await,
                     ServiceResponse::Stream(stream) => {
                         ServiceResponse::Stream(stream.map(|chunks| StreamBody { chunks, state })).into_response()
                     }
@@ -158,6 +161,17 @@ fn handle<S: Service>(
         }
         Ok(response)
     }
+}
+
+/// Charges a large response to the budget. A connection has one response at a time, so small ones need no bound. If the
+/// response is cut, the connection ends when its client reads on, or at its timeout.
+async fn hold_if_large(response: Response<Body>, budget: &Arc<Budget>) -> Response<Body> {
+    if response.body().size_hint().exact().is_none_or(|length| length <= CHUNK_BYTES as u64) {
+        return response;
+    }
+    let (head, body) = response.into_parts();
+    let (body, _) = budget.hold(body).await;
+    Response::from_parts(head, body)
 }
 
 /// Whether a response is an event stream of unknown length.

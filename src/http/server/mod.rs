@@ -12,6 +12,7 @@
 
 mod admission;
 mod body;
+mod budget;
 mod connection;
 mod connection_state;
 mod drive;
@@ -52,6 +53,8 @@ use tracing::{debug, info, warn};
 
 pub(super) use self::admission::ConnectionAdmission;
 use self::admission::{Admission, AdmittedConnection, PerIpCharges};
+use self::budget::{Budget, Pool};
+pub(super) use self::budget::{ReservationLost, ResponseRoom};
 use self::handshake::Handshakes;
 use super::limits::{Limit, Proxies, Remote};
 use crate::broker::{Chunk, Sink};
@@ -96,6 +99,8 @@ pub(crate) struct Limits {
     pub(crate) handshakes_max: usize,
     /// The memory that HTTP/2 requests without permission may hold beyond the allowances of their connections.
     pub(crate) pool_bytes: usize,
+    /// The memory of all responses that their clients have yet to read. One connection may hold a quarter.
+    pub(crate) unread_bytes_max: usize,
     /// The timeout for a request's head, from its first byte to its last.
     pub(crate) head_timeout: Duration,
     /// How long a connection may be idle between two requests.
@@ -116,6 +121,7 @@ impl Default for Limits {
             handshake_timeout: Duration::from_secs(10),
             handshakes_max: 1_000,
             pool_bytes: 128 * 1024 * 1024,
+            unread_bytes_max: 128 * 1024 * 1024,
             head_timeout: Duration::from_secs(10),
             // If the server closes first, a load balancer may just have sent the next request, and returns 502.
             // Cloudflare keeps idle connections for 15 minutes, Google for 10, AWS and nginx for 1.
@@ -164,7 +170,7 @@ pub(super) enum ServiceResponse<S> {
     Stream(Response<S>),
 }
 
-/// The extension of a successful response to a caller who has a permission. Over HTTP/2, the memory of all other responses is limited.
+/// The extension of a successful response to a caller who has a permission. Over HTTP/2, all other requests stay charged until their responses have left.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Authorized;
 
@@ -270,7 +276,7 @@ pub(super) async fn run(
         limits,
         proxies: Proxies { limits_loopback: limits.limits_loopback, ..proxies },
         admission,
-        pool: http2::Pool::new(limits.pool_bytes),
+        pool: Pool::new(&limits),
         tasks: tasks.clone(),
         stop,
         closing: abort.child_token(),
@@ -335,7 +341,7 @@ struct Server<S> {
     limits: Limits,
     proxies: Proxies,
     admission: Arc<Admission>,
-    pool: Arc<http2::Pool>,
+    pool: Arc<Pool>,
     tasks: TaskTracker,
     stop: CancellationToken,
     /// Closes connections once they are idle, [`STOP_GRACE`] after `stop`.
@@ -461,7 +467,17 @@ impl<S: Service> Server<S> {
     }
 
     /// Tells the routes who sent a request. Inserting an extension allocates, so this is done only for requests that need it.
-    fn attach_client_info(&self, head: &mut Parts, remote: Remote, admission: &ConnectionAdmission) {
+    fn attach_client_info(
+        &self,
+        head: &mut Parts,
+        remote: Remote,
+        admission: &ConnectionAdmission,
+        budget: &Arc<Budget>,
+    ) {
+        if head.method.is_safe() {
+            head.extensions.insert(budget.response_room());
+        }
+
         let client = self.proxies.client(remote, &head.headers);
         if client.rate_limit_ip.is_some()
             || client.is_proxied

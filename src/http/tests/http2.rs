@@ -162,6 +162,67 @@ async fn unread_responses_beyond_the_pool_are_refused_and_other_clients_are_serv
     stream.read_until("data: 7").await;
 }
 
+/// A connection may hold four such pages, and the node sixteen.
+async fn start_with_large_pages() -> (Server, Client) {
+    let limits =
+        Limits { unread_bytes_max: 16 * 128 * 1024, write_stall_timeout: WAIT_TIMEOUT * 6, ..Limits::default() };
+    let (server, client) = start(limits).await;
+    publish_large_messages(&server, 2).await;
+    (server, client)
+}
+
+async fn publish_large_messages(server: &Server, count: usize) {
+    for _ in 0..count {
+        let response = server.api.post("/topics/t", format!(r#"{{"value":"{}"}}"#, "x".repeat(50_000))).await;
+        assert_eq!(response.status, StatusCode::CREATED);
+    }
+}
+
+async fn read_page(mut client: SendRequest<Bytes>) -> Result<String, h2::Error> {
+    poll_fn(|cx| client.poll_ready(cx)).await?;
+    let request = Request::get("http://localhost/topics/t/messages").body(()).expect("a request");
+    Reader(client.send_request(request, true)?.0.await?.into_body()).read_to_end().await
+}
+
+#[tokio::test]
+async fn a_connection_that_reads_gets_more_pages_at_once_than_it_may_hold() {
+    let (_server, Client(client, _)) = start_with_large_pages().await;
+    for page in join_all((0..20).map(|_| read_page(client.clone()))).await {
+        assert!(page.expect("not cut").len() > 100_000);
+    }
+}
+
+#[tokio::test]
+async fn unread_pages_are_cut_for_other_requests_of_their_connection() {
+    let (_server, mut proxy) = start_with_large_pages().await;
+    let mut unread = Vec::new();
+    for _ in 0..6 {
+        unread.push(proxy.send(Method::GET, "/topics/t/messages", String::new()).await.into_body());
+    }
+
+    assert_eq!(proxy.send(Method::POST, "/topics/t", r#"{"value":7}"#.to_owned()).await.status(), StatusCode::CREATED);
+    assert!(read_page(proxy.0.clone()).await.expect("not cut").len() > 100_000);
+    let oldest = unread.remove(0).read_to_end().await;
+    assert_eq!(oldest.map_err(|error| error.reason()), Err(Some(Reason::CANCEL)));
+}
+
+#[tokio::test]
+async fn unread_pages_over_http1_are_cut_for_a_client_that_reads() {
+    let (server, mut reader) = start_with_large_pages().await;
+    publish_large_messages(&server, 40).await;
+
+    let mut unread = server.connect().await.0;
+    unread.write_all(b"GET /topics/t/messages HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("sent");
+    unread.read_exact(&mut [0; 1]).await.expect("a response");
+
+    let page = reader.send(Method::GET, "/topics/t/messages?limit=2", String::new()).await.into_body();
+    assert!(page.read_to_end().await.expect("not cut").len() > 100_000);
+
+    let mut rest = Vec::new();
+    timeout(WAIT_TIMEOUT, unread.read_to_end(&mut rest)).await.expect("the connection ends").expect("no error");
+    assert!(rest.len() < 2_000_000, "{}", rest.len());
+}
+
 #[tokio::test]
 async fn without_a_flood_a_new_connection_may_send_its_most_requests_at_once_with_large_cookies() {
     let (_server, Client(client, _)) = start(Limits::default()).await;

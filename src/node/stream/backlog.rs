@@ -174,7 +174,7 @@ impl Replay {
     /// Returns the sources of the next page's messages, and a gap for each topic that has lost a backlog message within
     /// that page.
     fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
-        let Page { sources, more } = machine.read_refs(&self.backlog, HISTORY_PAGE_LIMIT);
+        let Page { sources, more, .. } = machine.read_refs(&self.backlog, HISTORY_PAGE_LIMIT);
         let end = if more { sources.last().map(MessageSource::position) } else { None };
         let covered = self.backlog.iter().take_while(|message| end.is_none_or(|end| message.position <= end));
 

@@ -51,6 +51,8 @@ pub(crate) struct PageLimit {
 pub(crate) struct Page {
     /// Where to fetch each message from.
     pub(crate) sources: Vec<MessageSource>,
+    /// The size of its messages.
+    pub(crate) bytes: u64,
     /// Whether the page ends because of its limit, and there is more to read.
     pub(crate) more: bool,
 }
@@ -108,14 +110,14 @@ impl Machine {
 
     fn page<'a>(&self, messages: impl Iterator<Item = (&'a Topic, &'a MessageMeta)>, limit: PageLimit) -> Page {
         let mut page = Page::default();
-        let mut bytes = 0;
         for (topic, meta) in messages {
-            bytes += meta.size_bytes();
+            let bytes = page.bytes + meta.size_bytes();
             if !page.sources.is_empty() && (page.sources.len() >= limit.messages || bytes > limit.bytes) {
                 page.more = true;
                 break;
             }
             page.sources.push(self.source(topic, meta));
+            page.bytes = bytes;
         }
         page
     }

@@ -314,7 +314,7 @@ impl Runner {
         Ok(lines(outcomes.chain(events)))
     }
 
-    fn describe_page(&self, Page { sources, more }: &Page) -> String {
+    fn describe_page(&self, Page { sources, more, .. }: &Page) -> String {
         let sources = sources.iter().map(|source| {
             let place = match source {
                 MessageSource::Memory(_) => "memory",

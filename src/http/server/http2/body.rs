@@ -17,7 +17,7 @@ use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::budget::{Charge, Permitted};
+use crate::http::server::budget::{Charge, Permitted};
 use crate::http::server::linger::discard_remaining_input;
 
 /// The handler's side of a body.

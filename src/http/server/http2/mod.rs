@@ -5,13 +5,12 @@
 //! The connection's task only reads, and finishes the writes that had to wait.
 //!
 //! A connection reads in bursts of a few frames (`frame_gate`), and leaves no input in `h2` between them (`body`). What
-//! callers without permission hold is charged to its `budget`.
+//! its requests and responses hold is charged to its [`Budget`].
 //!
 //! However the server ends a connection, its last frame is a GOAWAY with the last request that may have been handled. So a
 //! client knows which ones it can send again (RFC 9113, section 6.8).
 
 mod body;
-mod budget;
 mod frame_gate;
 mod headers;
 mod keep_alive;
@@ -32,14 +31,13 @@ use h2::server::Builder;
 use tokio::time::{Sleep, sleep};
 use tracing::debug;
 
-pub(super) use self::budget::Pool;
-use self::budget::{Budget, Charge, Permitted};
 use self::frame_gate::{FrameGate, GateControl};
 use self::keep_alive::PING_INTERVAL;
 use self::request::Spawned;
 use self::shared::SharedConnection;
 use crate::http::limits::Remote;
 use crate::http::server::admission::{ConnectionAdmission, PerIpCharges};
+use crate::http::server::budget::{Budget, Charge, Permitted};
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::drive::{Protocol, drive};
 use crate::http::server::linger::linger;
@@ -103,7 +101,7 @@ pub(super) fn run<S: Service, I: Io>(
         let Ok(connection) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
         drop(handshake);
 
-        let budget = Budget::new(&server.pool);
+        let budget = Budget::new(&server.pool, remote.address);
         let mut http2 = Http2 {
             connection,
             ping_timer: Box::pin(sleep(PING_INTERVAL)),

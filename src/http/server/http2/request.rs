@@ -16,12 +16,12 @@ use http_body_util::BodyExt;
 use tokio::sync::oneshot;
 
 use super::body::RequestBody;
-use super::budget::Permitted;
 use super::responder::{Data, Responder};
 use super::shared::SharedConnection;
 use super::{Client, Io, STREAMS_MAX, headers};
 use crate::domain::Timestamp;
 use crate::http::limits::{HTTP2_TASK_BYTES, Remote, request_bytes};
+use crate::http::server::budget::{Budget, Permitted};
 use crate::http::server::sse_writer::{SseWriter, Transport};
 use crate::http::server::{Authorized, CloseReason, Server, Service, ServiceResponse};
 
@@ -69,7 +69,7 @@ pub(super) fn spawn<S: Service, I: Io>(
     let undecided = client.budget.begin_request();
     let in_flight = client.state.begin_request(Version::HTTP_2);
     let server = Arc::clone(client.server);
-    server.attach_client_info(&mut head, remote, &client.admission);
+    server.attach_client_info(&mut head, remote, &client.admission, &client.budget);
 
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
@@ -86,6 +86,7 @@ pub(super) fn spawn<S: Service, I: Io>(
 
     let request = Request::from_parts(head, body);
     let connection = Arc::clone(connection);
+    let budget = Arc::clone(&client.budget);
     let handle = async move {
         let response = tokio::select! {
             biased;
@@ -126,7 +127,7 @@ pub(super) fn spawn<S: Service, I: Io>(
                 }
                 let responder = Responder::new(stream, connection, stall_timeout, in_flight, response_end);
                 // After an error, either the client has gone, or the response has already been reset.
-                let _ = write_body(body, &responder).await;
+                let _ = write_within_budget(body, &responder, &budget).await;
             }
             // The stream moves to a new, smaller task, since there may be thousands of mostly idle streams.
             ServiceResponse::Stream(response) => {
@@ -176,6 +177,27 @@ fn with_date(mut head: response::Parts) -> Response<()> {
     let now = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(Timestamp::now().as_millis()));
     head.headers.insert(DATE, HeaderValue::try_from(now).expect("a date is ASCII"));
     Response::from_parts(head, ())
+}
+
+/// Writes a body unless it is cut first. A body of unknown length is a stream, which holds only one chunk.
+async fn write_within_budget<I: Io>(
+    body: Body,
+    responder: &Responder<I>,
+    budget: &Arc<Budget>,
+) -> Result<(), CloseReason> {
+    if body.size_hint().exact().is_none() {
+        return write_body(body, responder).await;
+    }
+
+    let (body, cut) = budget.hold(body).await;
+    tokio::select! {
+        biased;
+        written = write_body(body, responder) => written,
+        _ = cut => {
+            responder.reset(Reason::CANCEL);
+            Err(CloseReason::Stalled)
+        }
+    }
 }
 
 async fn write_body<I: Io>(mut body: Body, responder: &Responder<I>) -> Result<(), CloseReason> {

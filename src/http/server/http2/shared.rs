@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use super::budget::Charge;
 use super::frame_gate::{FrameGate, GateControl};
 use super::keep_alive::KeepAlive;
 use super::responder::Data;
 use super::{Io, log_failure};
 use crate::http::server::CloseReason;
+use crate::http::server::budget::Charge;
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::shared_socket::SharedSocket;
 

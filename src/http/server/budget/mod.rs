@@ -1,4 +1,11 @@
-//! Limits the memory that callers without permission can hold.
+//! Limits the memory that callers can hold: with responses that they don't read, and with requests that they may not send.
+//!
+//! # Unread responses
+//!
+//! Over both protocols, every response but a stream is [`unread`] until its client has taken it, whoever has asked for it.
+//! The [`ledger`] bounds them. They have an account of their own, so that they never make a request wait or fail.
+//!
+//! # Requests without permission
 //!
 //! HTTP/1 has one request at a time, so the limit on its head suffices. An HTTP/2 connection has hundreds. Each is
 //! therefore charged from its arrival until it turns out to be permitted, or until its response has left. A connection
@@ -12,21 +19,34 @@
 //! The listener knows no routes. A request counts as permitted once its handler reads its body, which handlers do only
 //! after their checks, or once its response is marked as [`Authorized`](crate::http::server::Authorized).
 
+mod ledger;
+mod unread;
+
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
+
+pub(super) use self::ledger::CHUNK_BYTES;
+use self::ledger::ConnectionId;
+use self::unread::Unread;
+pub(crate) use self::unread::{ReservationLost, ResponseRoom};
+use super::Limits;
 
 /// What a connection may hold however full the pool is: 12 small requests, or one with the largest head. The rest
 /// of the 300 KiB by which the manual sizes a connection is for buffers and the tables of `h2`, which a flood fills to about 200 KiB.
 const ALLOWANCE_BYTES: usize = 96 * 1024;
 
-/// The bytes that a listener's connections hold beyond their allowances.
+/// What a listener's connections hold together.
 #[derive(Debug)]
-pub(in crate::http::server) struct Pool {
+pub(super) struct Pool {
+    /// The bytes of requests beyond the allowances of their connections.
     bytes: AtomicUsize,
     bytes_max: usize,
+    unread: Unread,
+    next_connection: AtomicU64,
 }
 
 /// The most that a connection has been permitted to do.
@@ -42,7 +62,11 @@ pub(super) enum Permitted {
 #[derive(Debug)]
 pub(super) struct Budget {
     pool: Arc<Pool>,
+    connection: ConnectionId,
+    client: SocketAddr,
     state: Mutex<State>,
+    /// The requests that wait for room for their responses.
+    reservation_queue: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -67,8 +91,13 @@ pub(super) struct Charge {
 pub(super) struct Undecided(Arc<Budget>);
 
 impl Pool {
-    pub(in crate::http::server) fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { bytes: AtomicUsize::new(0), bytes_max })
+    pub(super) fn new(limits: &Limits) -> Arc<Self> {
+        Arc::new(Self {
+            bytes: AtomicUsize::new(0),
+            bytes_max: limits.pool_bytes,
+            unread: Unread::new(limits.unread_bytes_max),
+            next_connection: AtomicU64::new(0),
+        })
     }
 
     /// A quarter is kept for connections that have had a permitted request, so that their bursts pass a flood.
@@ -80,8 +109,14 @@ impl Pool {
 }
 
 impl Budget {
-    pub(super) fn new(pool: &Arc<Pool>) -> Arc<Self> {
-        Arc::new(Self { pool: Arc::clone(pool), state: Mutex::default() })
+    pub(super) fn new(pool: &Arc<Pool>, client: SocketAddr) -> Arc<Self> {
+        Arc::new(Self {
+            pool: Arc::clone(pool),
+            connection: pool.next_connection.fetch_add(1, Ordering::Relaxed),
+            client,
+            state: Mutex::default(),
+            reservation_queue: tokio::sync::Mutex::default(),
+        })
     }
 
     /// A charge of zero bytes.
@@ -172,8 +207,8 @@ mod tests {
 
     #[test]
     fn a_flood_takes_neither_another_connections_allowance_nor_the_reserve() {
-        let pool = Pool::new(4_000);
-        let [attacker, user] = [(); 2].map(|()| Budget::new(&pool));
+        let pool = Pool::new(&Limits { pool_bytes: 4_000, ..Limits::default() });
+        let [attacker, user] = [(); 2].map(|()| Budget::new(&pool, ([127, 0, 0, 1], 1).into()));
         let flood = charge(&attacker, ALLOWANCE_BYTES + 3_000).expect("room");
         assert!(charge(&attacker, 1).is_none());
 
