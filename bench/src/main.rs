@@ -5,12 +5,13 @@
 //! former, it hardly depends on how many cores the load generator uses.
 //!
 //! ```text
-//! cli ─► modes        each measurement, and its row in the report
+//! cli ─► modes        each measurement, its options, and its row in the report
 //!          │
 //!          ├─► load      publishers and subscribers, which check what they receive
 //!          │     └─► wire      their protocols
 //!          ├─► systems   starts and stops the systems under test
 //!          ├─► meter     CPU time, memory, latencies, machine
+//!          ├─► parse     the values of options
 //!          └─► report    tables, JSON, pages with plots
 //! ```
 //!
@@ -21,6 +22,7 @@ mod cli;
 mod load;
 mod meter;
 mod modes;
+mod parse;
 mod report;
 mod systems;
 mod wire;
@@ -30,12 +32,13 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
+use clap::Parser;
 use mimalloc::MiMalloc;
 use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
 use self::modes::{
-    costs, crowd, delivery, distance, failover, fanout, flood, idle, latency, outbox, publish, released, resume, scale,
+    costs, crowd, distance, failover, fanout, flood, idle, latency, outbox, publish, released, resume, scale,
     slowloris, storage, stress, targets, users, volume,
 };
 
@@ -44,8 +47,8 @@ use self::modes::{
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
-    let invocation = cli::parse();
-    let measured = Runtime::new().map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run(&invocation)));
+    let mode = Mode::parse();
+    let measured = Runtime::new().map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run(&mode)));
     match measured {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -55,32 +58,30 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
+async fn run(mode: &Mode) -> Result<()> {
     match mode {
-        Mode::Publish(options) => publish::run(options).await?.finish(output),
-        Mode::Fanout(options) => delivery::run("fanout", options, fanout::Measurement).await?.finish(output),
-        Mode::Latency(options) => delivery::run("latency", options, latency::Measurement).await?.finish(output),
-        Mode::Users(options) => delivery::run("users", options, users::Measurement).await?.finish(output),
-        Mode::Idle(options) => idle::run(options).await?.finish(output),
-        Mode::Resume(options) => resume::run(options).await?.finish(output),
-        Mode::Flood(options) => flood::run(options).await?.finish(output),
-        Mode::Slowloris(options) => slowloris::run(options).await?.finish(output),
-        Mode::Scale(options) => scale::run(options).await?.finish(output),
-        Mode::Storage(options) => storage::run(options).await?.finish(output),
-        Mode::Costs(options) => costs::run(options).await?.finish(output),
-        Mode::Failover(options) => failover::run(options).await?.finish(output),
-        Mode::Crowd(options) => crowd::run(options).await?.finish(output),
-        Mode::Outbox(options) => outbox::run(options).await?.finish(output),
-        Mode::Stress(options) => stress::run(options).await?.finish(output),
-        Mode::Distance(options) => distance::run(options).await?.finish(output),
-        Mode::Volume(options) => volume::run(options).await?.finish(output),
-        Mode::Released(options) => released::run(options)?.finish(output),
-        // Runs the other modes, and compares the results with the performance targets.
-        Mode::Targets(options) => Box::pin(targets::run(options, output)).await,
-        // Servers to compare with. The baseline is a minimal one: a lower bound for the cost of a delivery.
-        Mode::ServeBaseline(address) => systems::serve_baseline(*address).await,
-        Mode::ServeAxum(address) => systems::serve_axum(*address).await,
-        Mode::ServeVolume(disk, dir) => systems::serve_volume(*disk, dir),
+        Mode::Publish(Invocation { options, output }) => publish::run(options).await?.finish(output),
+        Mode::Fanout(Invocation { options, output }) => fanout::run(options).await?.finish(output),
+        Mode::Latency(Invocation { options, output }) => latency::run(options).await?.finish(output),
+        Mode::Users(Invocation { options, output }) => users::run(options).await?.finish(output),
+        Mode::Idle(Invocation { options, output }) => idle::run(options).await?.finish(output),
+        Mode::Resume(Invocation { options, output }) => resume::run(options).await?.finish(output),
+        Mode::Slowloris(Invocation { options, output }) => slowloris::run(options).await?.finish(output),
+        Mode::Flood(Invocation { options, output }) => flood::run(options).await?.finish(output),
+        Mode::Scale(Invocation { options, output }) => scale::run(options).await?.finish(output),
+        Mode::Storage(Invocation { options, output }) => storage::run(options).await?.finish(output),
+        Mode::Costs(Invocation { options, output }) => costs::run(options).await?.finish(output),
+        Mode::Failover(Invocation { options, output }) => failover::run(options).await?.finish(output),
+        Mode::Crowd(Invocation { options, output }) => crowd::run(options).await?.finish(output),
+        Mode::Outbox(Invocation { options, output }) => outbox::run(options).await?.finish(output),
+        Mode::Stress(Invocation { options, output }) => stress::run(options).await?.finish(output),
+        Mode::Distance(Invocation { options, output }) => distance::run(options).await?.finish(output),
+        Mode::Volume(Invocation { options, output }) => volume::run(options).await?.finish(output),
+        Mode::Released(Invocation { options, output }) => released::run(options)?.finish(output),
+        Mode::Targets(Invocation { options, output }) => Box::pin(targets::run(options, output)).await,
+        Mode::ServeAxum { address } => systems::serve_axum(*address).await,
+        Mode::ServeBaseline { address } => systems::serve_baseline(*address).await,
+        Mode::ServeVolume { disk, dir } => systems::serve_volume(*disk, dir),
     }
 }
 

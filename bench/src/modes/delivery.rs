@@ -19,7 +19,7 @@ use crate::report::{Report, Row};
 use crate::systems::{Clients, RunningSystem, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Options {
+pub(crate) struct Workload {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
     /// One row per subscriber count and system, each with freshly started servers.
@@ -92,22 +92,22 @@ pub(crate) struct Measurement {
 
 pub(crate) async fn run<R: Row>(
     mode: &'static str,
-    options: &Options,
+    workload: &Workload,
     row: fn(Measurement) -> R,
-) -> Result<Report<Options, R>> {
-    let mut report = Report::begin(mode, &options.under_test.setup, options.clone())?;
+) -> Result<Report<Workload, R>> {
+    let mut report = Report::begin(mode, &workload.under_test.setup, workload.clone())?;
     // Systems take turns at each size, so that compared values are measured close together.
-    for subscribers in &options.subscribers {
-        let workload = format!("{subscribers} subscribers");
-        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await.map(row);
-        measure_each(&mut report, &options.under_test, subscribers + options.publishers, &workload, measure).await?;
+    for subscribers in &workload.subscribers {
+        let what = format!("{subscribers} subscribers");
+        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, workload).await.map(row);
+        measure_each(&mut report, &workload.under_test, subscribers + workload.publishers, &what, measure).await?;
     }
     Ok(report)
 }
 
 /// Measures a freshly started system.
-pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options: &Options) -> Result<Measurement> {
-    let publishers = options.publishers;
+async fn measure(running: &RunningSystem, subscribers: usize, workload: &Workload) -> Result<Measurement> {
+    let publishers = workload.publishers;
     let audience = running.clients.audience;
     let topics = audience.topics(subscribers);
     if let (Audience::OneUser, Some(cluster)) = (audience, &running.cluster) {
@@ -115,23 +115,23 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
         cluster.create_topics("shared", Audience::SHARED_TOPICS).await?;
     }
     let subscriber_count = u64::try_from(subscribers / topics)?;
-    let (window, pace) = match options.limit {
+    let (window, pace) = match workload.limit {
         LoadLimit::InFlight(messages) => {
             let window = Arc::new(Window::new(messages, subscriber_count));
             (Arc::clone(&window), Pace::Window(window))
         }
         LoadLimit::Rate(rate) => (Arc::new(Window::unbounded(subscriber_count)), Pace::Rate(rate)),
     };
-    let load = Load::new(running.publish_endpoint.clone(), publishers, options.value_bytes, pace);
+    let load = Load::new(running.publish_endpoint.clone(), publishers, workload.value_bytes, pace);
     let streams = subscribers::open(running.subscribe_endpoint()?, subscribers).await?;
     let readers = Subscribers::start(streams, topics, publishers, load.codec.clone(), load.clock, Arc::clone(&window));
-    let load = Publishers::start(Load { topics, batch: options.batch, ..load })?;
-    sleep_seconds(options.warm_up_seconds).await;
+    let load = Publishers::start(Load { topics, batch: workload.batch, ..load })?;
+    sleep_seconds(workload.warm_up_seconds).await;
     let progress = || (load.acknowledged(), window.deliveries(), readers.reads(), readers.received_bytes());
     let (before, (published, delivered, reads, bytes)) = (running.begin().await?, progress());
     readers.measure(true);
     load.measure(true);
-    sleep_seconds(options.seconds).await;
+    sleep_seconds(workload.seconds).await;
     wait_until(|| {
         load.acknowledged() > published && window.deliveries() > delivered && running.has_worked_since(&before)
     })
@@ -149,7 +149,7 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
         system: running.system,
         clients: running.clients,
         subscribers,
-        limit: options.limit,
+        limit: workload.limit,
         publishes_per_second: interval.per_second(published),
         deliveries_per_second: interval.per_second(delivered),
         server_cores: interval.server_cores(),

@@ -1,6 +1,7 @@
 //! `distance`: what publishes and reads wait for when the nodes are in different zones or regions.
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -10,9 +11,10 @@ use crate::load::publishers::{Load, Publishers};
 use crate::load::requests::{Requests, VALUE_BYTES, publish};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
+use crate::parse;
 use crate::report::figure::{Figure, Kind};
 use crate::report::{Report, Row, ms, number};
-use crate::systems::{Cloud, Cluster, RunningSystem, Setup, System, SystemsUnderTest};
+use crate::systems::{Cloud, Cluster, Disk, RunningSystem, Setup, System, SystemsUnderTest};
 use crate::wire::Call;
 
 /// This leaves room for the requests that pile up during a stall.
@@ -20,17 +22,26 @@ const CONNECTIONS_MAX: usize = 5_000;
 
 const READS_PER_SECOND: f64 = 50.0;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    /// The volume of each node; all but `local` need root.
+    #[arg(long, value_name = "NAME", default_value = "local", value_parser = parse::one_of(&Disk::ALL, Disk::name))]
+    pub(crate) disk: Disk,
+    /// Round-trip time between nodes.
+    #[arg(long = "rtt", value_name = "MS", default_value = "60", value_parser = parse::round_trip_ms)]
+    pub(crate) rtt_ms: f64,
+    /// Publishes per second while latencies are measured.
+    #[arg(long, value_name = "N", default_value = "200", value_parser = parse::rate)]
+    pub(crate) rate: f64,
+    /// Connections that measure throughput, each with one request at a time.
+    #[arg(long, value_name = "N", default_value = "64", value_parser = parse::count)]
+    pub(crate) publishers: usize,
+    /// Seconds to measure each workload.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse::seconds)]
+    pub(crate) seconds: f64,
+    #[command(flatten)]
     #[serde(skip)]
     pub(crate) setup: Setup,
-    #[serde(flatten)]
-    pub(crate) cloud: Cloud,
-    /// Publishes per second while latencies are measured.
-    pub(crate) rate: f64,
-    /// The publishers that measure the throughput.
-    pub(crate) publishers: usize,
-    pub(crate) seconds: f64,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -45,9 +56,10 @@ pub(crate) struct Measurement {
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("distance", &options.setup, options.clone())?;
-    let setup = Setup { cloud: options.cloud, ..options.setup.clone() };
+    let cloud = Cloud { disk: options.disk, rtt_ms: options.rtt_ms };
+    let setup = Setup { cloud, ..options.setup.clone() };
     let under_test = SystemsUnderTest { systems: vec![System::Repl3], setup };
-    let workload = format!("round trips of {} ms", options.cloud.rtt_ms);
+    let workload = format!("round trips of {} ms", options.rtt_ms);
     let measure = async |running: &mut RunningSystem| Box::pin(measure(options, running)).await;
     measure_each(&mut report, &under_test, CONNECTIONS_MAX, &workload, measure).await?;
     Ok(report)

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
@@ -10,11 +11,11 @@ use tokio::time::{interval, timeout};
 use crate::load::message::{PayloadCodec, SequenceTag};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
-use crate::print_progress;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, latency, ms};
 use crate::systems::{Setup, System};
 use crate::wire::{PublishEndpoint, PublishRequest};
+use crate::{parse, print_progress};
 
 /// Interval between attempts to publish, each on a connection of its own.
 const TRY_EVERY: Duration = Duration::from_millis(10);
@@ -25,13 +26,17 @@ const CONNECTIONS_MAX: usize = 5_000;
 /// Timeout for the first acknowledgement.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    /// Number of leaders to kill.
+    #[arg(long, value_name = "N", default_value = "20", value_parser = parse::count)]
+    pub(crate) rounds: usize,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "150", value_parser = parse::value_bytes)]
+    pub(crate) value_bytes: usize,
+    #[command(flatten)]
     #[serde(skip)]
     pub(crate) setup: Setup,
-    /// Number of leaders to kill.
-    pub(crate) rounds: usize,
-    pub(crate) value_bytes: usize,
 }
 
 #[derive(Clone, Debug, Serialize)]

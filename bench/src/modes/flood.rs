@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -18,8 +19,9 @@ use crate::load::publishers::{Load, Publishers};
 use crate::load::subscribers::ensure_descriptors;
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
+use crate::parse;
 use crate::report::{Report, Row, ms, number};
-use crate::systems::{RunningSystem, SystemsUnderTest};
+use crate::systems::{RunningSystem, Selection, Setup, System};
 use crate::wire::{Client, SubscribeEndpoint, Transport};
 
 /// What the manual allows for each connection, and for the node's pool.
@@ -32,11 +34,17 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// How long memory is watched after the last attacker has sent its bytes.
 const SETTLING_TIME: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
+    pub(crate) systems: Selection,
+    /// Connections of each flood.
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::count)]
     pub(crate) connections: usize,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -51,12 +59,13 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("flood", &options.under_test.setup, options.clone())?;
+    let mut under_test = options.systems.under_test(options.setup.clone(), System::uses_repl_api);
+    let mut report = Report::begin("flood", &under_test.setup, options.clone())?;
     ensure_descriptors(options.connections)?;
 
     // This application never responds, so requests with a session wait.
     let application = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let mut under_test = options.under_test.with_flags(&[&format!("--auth-url=http://{}/", application.local_addr()?)]);
+    under_test.setup.flags.push(format!("--auth-url=http://{}/", application.local_addr()?));
     under_test.setup.clients.tokens = true;
 
     for transport in [Transport::Http1, Transport::Tls] {

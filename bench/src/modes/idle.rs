@@ -3,27 +3,39 @@
 use std::time::Duration;
 
 use anyhow::{Error, Result};
+use clap::Args;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::{measure_each, sleep_seconds};
 use crate::load::subscribers;
 use crate::meter::counts::to_f64;
+use crate::parse;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Clients, RunningSystem, System, SystemsUnderTest};
+use crate::systems::{Clients, RunningSystem, Selection, Setup, System};
 use crate::wire::Stream;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
-    /// One row per subscriber count and system, each with freshly started servers, since they may not release memory.
+    pub(crate) systems: Selection,
+    /// Streams that are open.
+    #[arg(long, value_name = "N,…", default_value = "1000,10000", value_parser = parse::count, value_delimiter = ',')]
     pub(crate) subscribers: Vec<usize>,
-    /// The streams open over this time. If they open at once, their heartbeats are due together, which makes them cheaper.
+    /// Seconds over which they open. One heartbeat interval spreads their timers evenly.
+    #[arg(long = "arrival", value_name = "SECONDS", default_value = "0", value_parser = parse::seconds)]
     pub(crate) arrival_seconds: f64,
-    /// How long the streams are held open. CPU time is measured during that time, memory at the end.
+    /// Seconds to hold them open.
+    #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) clients: Clients,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -42,11 +54,14 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("idle", &options.under_test.setup, options.clone())?;
+    let setup = Setup { clients: options.clients, ..options.setup.clone() };
+    let under_test = options.systems.under_test(setup, System::fans_out);
+    let mut report = Report::begin("idle", &under_test.setup, options.clone())?;
+    // Each count gets freshly started servers, since they may not release memory.
     for subscribers in &options.subscribers {
         let workload = format!("{subscribers} subscribers");
         let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await;
-        measure_each(&mut report, &options.under_test, *subscribers, &workload, measure).await?;
+        measure_each(&mut report, &under_test, *subscribers, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -56,6 +71,7 @@ async fn measure(running: &RunningSystem, count: usize, options: &Options) -> Re
     drop(subscribers::open(running.subscribe_endpoint()?, 1).await?);
     running.counters().await?;
     let before = running.memory()?;
+    // If the streams open at once, their heartbeats are due together, which makes them cheaper.
     let arrival = Duration::from_secs_f64(options.arrival_seconds);
     let streams = subscribers::open_over(running.subscribe_endpoint()?, count, arrival).await?;
     let mut readers: JoinSet<_> = streams.into_iter().map(keep_reading).collect();

@@ -1,4 +1,4 @@
-//! One file per mode: its measurement, and its row in the report.
+//! One file per mode: its options, its measurement, and its row in the report.
 
 pub(crate) mod costs;
 pub(crate) mod crowd;

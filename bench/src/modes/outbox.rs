@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::Serialize;
 use tokio::time::{sleep, sleep_until};
 
@@ -14,24 +15,35 @@ use crate::load::subscribers::{self, Subscribers};
 use crate::load::window::Window;
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
+use crate::parse;
 use crate::report::{Report, Row, latency, number};
-use crate::systems::{Postgres, RunningSystem, System, SystemsUnderTest};
+use crate::systems::{Postgres, RunningSystem, Selection, Setup, System, SystemsUnderTest};
 
 const INSERT: &str = "insert into repl_outbox (topic, value) select 'bench:0', unnest($1::text[])::json";
 
 /// Waiting ends when nothing has arrived for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl,repl-3", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
-    /// Rows that are committed at once.
-    pub(crate) rows: usize,
-    /// Transactions a second, each with one row.
+    pub(crate) systems: Selection,
+    /// Transactions per second, each with one row.
+    #[arg(long, value_name = "N", default_value = "100", value_parser = parse::rate)]
     pub(crate) rate: f64,
+    /// Seconds to measure their latency.
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    /// Rows that are then committed at once.
+    #[arg(long, value_name = "N", default_value = "200000", value_parser = parse::count)]
+    pub(crate) rows: usize,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "150", value_parser = parse::value_bytes)]
     pub(crate) value_bytes: usize,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -46,18 +58,18 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let setup = &options.under_test.setup;
-    let mut report = Report::begin("outbox", setup, options.clone())?;
+    let SystemsUnderTest { systems, setup } = options.systems.under_test(options.setup.clone(), System::uses_repl_api);
+    let mut report = Report::begin("outbox", &setup, options.clone())?;
     if !Postgres::is_installed() {
         report.skipped.insert("postgresql", "it is not installed".to_owned());
         return Ok(report);
     }
-    for system in &options.under_test.systems {
-        let postgres = Postgres::start(setup).await?;
+    for system in systems {
+        let postgres = Postgres::start(&setup).await?;
         // The topic keeps all rows, so that the subscriber misses none if it falls behind.
         let (url_file, kept) = (postgres.url_file(), options.rows.max(1_000).to_string());
         let flags = ["--outbox-url-file", &url_file, "--max-messages", &kept, "--max-bytes", "100GB"];
-        let under_test = SystemsUnderTest { systems: vec![*system], ..options.under_test.with_flags(&flags) };
+        let under_test = SystemsUnderTest { systems: vec![system], setup: setup.with_flags(&flags) };
         let measure = async |running: &mut RunningSystem| measure(running, &postgres, options).await;
         measure_each(&mut report, &under_test, 1, &format!("{} rows", options.rows), measure).await?;
     }

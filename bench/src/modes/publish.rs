@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use clap::Args;
 use serde::Serialize;
 
 use super::{measure_each, sleep_seconds, wait_until};
@@ -11,27 +12,45 @@ use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::meter::process;
+use crate::parse;
 use crate::report::figure::{Figure, Kind};
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Report, Row, latency, number, repl_only};
-use crate::systems::{RunningSystem, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, Selection, Setup, System};
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl,repl-3", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
-    /// One row per publisher count and system, each with freshly started servers.
+    pub(crate) systems: Selection,
+    /// Publishing connections, each with one request at a time.
+    #[arg(long, value_name = "N,…", default_value = "1,64,256", value_parser = parse::count, value_delimiter = ',')]
     pub(crate) publishers: Vec<usize>,
-    /// Messages per request.
+    /// Messages per request; more than one are sent as NDJSON, which only repl takes.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse::count)]
     pub(crate) batch: usize,
+    /// Give each message an idempotency key.
+    #[arg(long = "keys")]
     #[serde(rename = "keys")]
     pub(crate) idempotency_keys: bool,
+    /// Topics to publish to.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse::count)]
     pub(crate) topics: usize,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "200", value_parser = parse::value_bytes)]
     pub(crate) value_bytes: usize,
-    /// Publish only to the leader, instead of all nodes in turn.
+    /// Publish only to the leader, as with other systems, instead of all nodes.
+    #[arg(long)]
     pub(crate) leader_only: bool,
+    /// Seconds to measure each workload.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    /// Seconds of load before measuring.
+    #[arg(long = "warm-up", value_name = "SECONDS", default_value = "1", value_parser = parse::seconds)]
     pub(crate) warm_up_seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 /// The result of one workload.
@@ -71,11 +90,15 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("publish", &options.under_test.setup, options.clone())?;
+    // axum stores nothing: it shows what the HTTP request alone costs.
+    let is_supported =
+        |system: System| (system.stores_messages() || system == System::Axum) && system.takes_batches_of(options.batch);
+    let under_test = options.systems.under_test(options.setup.clone(), is_supported);
+    let mut report = Report::begin("publish", &under_test.setup, options.clone())?;
     for publishers in &options.publishers {
         let workload = format!("{publishers} publishers");
         let measure = async |running: &mut RunningSystem| measure(options, running, *publishers).await;
-        measure_each(&mut report, &options.under_test, *publishers, &workload, measure).await?;
+        measure_each(&mut report, &under_test, *publishers, &workload, measure).await?;
     }
     Ok(report)
 }

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -16,8 +17,9 @@ use crate::load::sequence::{DeliveryErrors, SequenceChecker};
 use crate::load::subscribers::{self, ensure_descriptors, source_address};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
+use crate::parse;
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{RunningSystem, Setup, System, SystemsUnderTest};
+use crate::systems::{Clients, RunningSystem, Selection, Setup, System};
 use crate::wire::{Event, PublishRequest, Stream, SubscribeEndpoint};
 
 /// Timeout for all subscribers to catch up.
@@ -33,18 +35,32 @@ const PUBLISHERS: usize = 16;
 /// Messages per batch when creating history.
 const BATCH: usize = 500;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
+    pub(crate) systems: Selection,
+    /// Streams that reconnect.
+    #[arg(long, value_name = "N,…", default_value = "1000,10000", value_parser = parse::count, value_delimiter = ',')]
     pub(crate) subscribers: Vec<usize>,
-    /// Messages that each subscriber has missed.
+    /// Messages that each stream has missed.
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::count)]
     pub(crate) behind: usize,
-    /// Messages per second published to another topic at the same time.
+    /// Messages per second to another topic meanwhile.
+    #[arg(long, value_name = "N", default_value = "200", value_parser = parse::rate)]
     pub(crate) rate: f64,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "150", value_parser = parse::value_bytes)]
     pub(crate) value_bytes: usize,
-    /// How long publish latency is measured before the storm.
+    /// Seconds to publish before the storm.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) clients: Clients,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -81,12 +97,14 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("resume", &options.under_test.setup, options.clone())?;
+    let setup = Setup { clients: options.clients, ..options.setup.clone() };
+    let under_test = options.systems.under_test(setup, System::resumes);
+    let mut report = Report::begin("resume", &under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         ensure_descriptors(*subscribers)?;
         let workload = format!("{subscribers} subscribers");
         let measure = async |running: &mut RunningSystem| measure(options, running, *subscribers).await;
-        measure_each(&mut report, &options.under_test, subscribers + PUBLISHERS, &workload, measure).await?;
+        measure_each(&mut report, &under_test, subscribers + PUBLISHERS, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -95,7 +113,8 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
     let codec = PayloadCodec::new(options.value_bytes);
     let (mut subscribe_endpoint, cursor) = fall_behind(running, options.behind, &codec).await?;
     if running.clients.transport.has_tls() {
-        let visited = visit_another(running.system, &options.under_test.setup, count).await?;
+        let setup = Setup { clients: options.clients, ..options.setup.clone() };
+        let visited = visit_another(running.system, &setup, count).await?;
         subscribe_endpoint = subscribe_endpoint.with_sessions_of(&visited);
     }
 

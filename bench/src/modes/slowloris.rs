@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -12,8 +13,9 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
+use crate::parse;
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{RunningSystem, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, Selection, Setup, System};
 use crate::wire::SubscribeEndpoint;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -21,20 +23,33 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Timeout for disconnecting all attackers.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
+    pub(crate) systems: Selection,
     /// Connections that send request headers one byte at a time.
+    #[arg(long, value_name = "N", default_value = "5000", value_parser = parse::count, alias = "heads")]
     #[serde(rename = "heads")]
     pub(crate) slow_requests: usize,
     /// Streams that are never read.
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::count)]
     pub(crate) streams: usize,
+    /// Connections that take turns publishing.
+    #[arg(long, value_name = "N", default_value = "8", value_parser = parse::count)]
     pub(crate) publishers: usize,
-    /// Messages per second, over all publishers.
+    /// Messages per second, regardless of responses.
+    #[arg(long, value_name = "N", default_value = "100", value_parser = parse::rate)]
     pub(crate) rate: f64,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::value_bytes)]
     pub(crate) value_bytes: usize,
+    /// Seconds to measure, both before and during the attack.
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -58,11 +73,12 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("slowloris", &options.under_test.setup, options.clone())?;
+    let under_test = options.systems.under_test(options.setup.clone(), System::uses_repl_api);
+    let mut report = Report::begin("slowloris", &under_test.setup, options.clone())?;
     let Options { slow_requests, streams, publishers, .. } = options;
     let workload = format!("{slow_requests} slow requests, {streams} streams");
     let measure = async |running: &mut RunningSystem| measure(running, options).await;
-    measure_each(&mut report, &options.under_test, slow_requests + streams + publishers, &workload, measure).await?;
+    measure_each(&mut report, &under_test, slow_requests + streams + publishers, &workload, measure).await?;
     Ok(report)
 }
 

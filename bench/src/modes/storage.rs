@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -14,10 +15,10 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
 use crate::meter::process;
-use crate::print_progress;
 use crate::report::{self, Report, Row, number, optional};
 use crate::systems::{Cluster, RunningSystem, Setup, System};
 use crate::wire::http::Connection;
+use crate::{parse, print_progress};
 
 const PUBLISHERS: usize = 8;
 
@@ -30,14 +31,23 @@ const DISK_SLACK_MIB: f64 = 150.0;
 /// The timeout for the disk usage to fall that far.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    /// Amounts of messages to keep.
+    #[arg(long, value_name = "N,…", default_value = "500,5000", value_parser = parse::count, value_delimiter = ',')]
+    pub(crate) megabytes: Vec<usize>,
+    /// Topics that share them.
+    #[arg(long, value_name = "N", default_value = "300", value_parser = parse::count)]
+    pub(crate) topics: usize,
+    /// Messages per request.
+    #[arg(long, value_name = "N", default_value = "20", value_parser = parse::count)]
+    pub(crate) batch: usize,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "2000", value_parser = parse::value_bytes)]
+    pub(crate) value_bytes: usize,
+    #[command(flatten)]
     #[serde(skip)]
     pub(crate) setup: Setup,
-    pub(crate) megabytes: Vec<usize>,
-    pub(crate) topics: usize,
-    pub(crate) batch: usize,
-    pub(crate) value_bytes: usize,
 }
 
 /// One step with one amount of messages.

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::Args;
 use http::Method;
 use serde::Serialize;
 use tokio::task::block_in_place;
@@ -14,11 +15,11 @@ use super::sleep_seconds;
 use crate::load::requests::{Requests, publish, random_text};
 use crate::meter::counts::{Counters, to_f64};
 use crate::meter::histogram::Summary;
-use crate::print_progress;
 use crate::report::figure::{Figure, Kind};
 use crate::report::{Report, Row, latency, number, optional};
-use crate::systems::{Cloud, Cluster, Setup, System, SystemsUnderTest, Volume};
+use crate::systems::{Cloud, Cluster, Disk, Selection, Setup, System, Volume};
 use crate::wire::Call;
+use crate::{parse, print_progress};
 
 const FLAGS: &[&str] =
     &["--auto-create", "--max-creation-rate=1000000", "--log-level=warn,repl::consensus::disk::checkpoint=debug"];
@@ -43,25 +44,43 @@ const CHECKPOINT_BYTES: f64 = 16.0 * 1024.0 * 1024.0;
 const TOLERATED_DEAD_SHARE: f64 = 0.25;
 const SEGMENT_BYTES: f64 = 16.0 * 1024.0 * 1024.0;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    /// The volume of each node; all but `local` need root.
+    #[arg(long, value_name = "NAME", default_value = "small", value_parser = parse::one_of(&Disk::ALL, Disk::name))]
+    pub(crate) disk: Disk,
+    /// Round-trip time between nodes.
+    #[arg(long = "rtt", value_name = "MS", default_value = "2", value_parser = parse::round_trip_ms)]
+    pub(crate) rtt_ms: f64,
+    #[arg(long, value_name = "NAME,…", default_value = "repl,repl-3", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
-    #[serde(flatten)]
-    pub(crate) cloud: Cloud,
+    pub(crate) systems: Selection,
+    /// What happens, in this order.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', hide_possible_values = true)]
+    #[arg(default_values = Phase::ALL.map(Phase::name))]
+    #[arg(value_parser = parse::one_of(&Phase::ALL, Phase::name))]
     pub(crate) phases: Vec<Phase>,
-    /// The size of the messages that are stored before the first phase.
+    /// Messages that are stored first.
+    #[arg(long, value_name = "N", default_value = "500", value_parser = parse::count)]
     pub(crate) megabytes: usize,
-    /// The measured publishes per second.
+    /// Measured publishes per second, regardless of responses.
+    #[arg(long, value_name = "N", default_value = "200", value_parser = parse::rate)]
     pub(crate) rate: f64,
-    /// Megabytes of further messages per second in [`Phase::Checkpoints`].
+    /// Megabytes of further messages per second in `checkpoints`.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse::rate)]
     pub(crate) write_rate: f64,
-    /// The share of the topics that [`Phase::Compaction`] deletes.
+    /// Topics that are deleted in `compaction`.
+    #[arg(long = "deleted", value_name = "PERCENT", default_value = "33", value_parser = parse::percent())]
     pub(crate) deleted_percent: u8,
-    /// The length of [`Phase::Quiet`], and of the rest before the first phase.
+    /// Seconds of `quiet`, and of rest before the first phase.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
-    /// The timeout of each phase.
+    /// Seconds that a phase may take.
+    #[arg(long = "patience", value_name = "SECONDS", default_value = "600", value_parser = parse::seconds)]
     pub(crate) patience_seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -96,8 +115,9 @@ struct Run<'a> {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("volume", &options.under_test.setup, options.clone())?;
-    for system in report.installed_systems(&options.under_test) {
+    let under_test = options.systems.under_test(options.setup.clone(), System::uses_repl_api);
+    let mut report = Report::begin("volume", &under_test.setup, options.clone())?;
+    for system in report.installed_systems(&under_test) {
         if let Err(error) = Box::pin(measure(options, system, &mut report)).await {
             report.add(system, Err(error));
         }
@@ -106,7 +126,8 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 }
 
 async fn measure(options: &Options, system: System, report: &mut Report<Options, Measurement>) -> Result<()> {
-    let setup = Setup { cloud: options.cloud, ..options.under_test.with_flags(FLAGS).setup };
+    let cloud = Cloud { disk: options.disk, rtt_ms: options.rtt_ms };
+    let setup = Setup { cloud, ..options.setup.with_flags(FLAGS) };
     let mut running = system.start(&setup, CONNECTIONS_MAX).await?;
     report.version(&running);
     let cluster = running.cluster.as_mut().context("repl is a cluster")?;

@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -77,11 +78,14 @@ pub(crate) struct Report<P, R> {
     failures: Vec<String>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct Output {
-    pub(crate) json: bool,
-    /// Also write a page to this file.
+    /// Also write an HTML page with plots; `targets` updates a Markdown page instead.
+    #[arg(long = "report", value_name = "FILE")]
     pub(crate) page: Option<PathBuf>,
+    /// Print JSON instead of a table.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 impl<P: Serialize, R: Row> Report<P, R> {

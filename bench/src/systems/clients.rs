@@ -4,20 +4,27 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 
 use crate::load::audience::Audience;
+use crate::parse;
 use crate::wire::{Transport, identity};
 
 /// The clients of a measurement. The default is the cheapest kind: anonymous subscribers of one topic, without TLS.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Clients {
-    /// The transport of subscribers. Publishers use the same listener.
+    /// Protocol of subscribers: HTTP/1.1, the same over TLS, or HTTP/2 over TLS.
+    #[arg(long, value_name = "NAME", default_value = "http1")]
+    #[arg(value_parser = parse::one_of(&Transport::ALL, Transport::name))]
     pub(crate) transport: Transport,
-    /// Whether clients authenticate, if the system can check that itself.
+    /// Authenticate subscribers and publishers, if the system can.
+    #[arg(long)]
     pub(crate) tokens: bool,
-    /// Whether subscribers ask for compressed streams, if the system has them.
+    /// Ask repl for streams that are compressed with gzip.
+    #[arg(long)]
     pub(crate) compress: bool,
+    #[arg(skip)]
     pub(crate) audience: Audience,
 }
 

@@ -23,6 +23,7 @@ mod proxy;
 mod redis;
 mod repl;
 mod running;
+mod selection;
 mod server;
 mod setup;
 
@@ -44,6 +45,7 @@ pub(crate) use self::postgres::Postgres;
 pub(crate) use self::proxy::{Proxy, ProxyKind};
 pub(crate) use self::repl::Cluster;
 pub(crate) use self::running::RunningSystem;
+pub(crate) use self::selection::{Selection, SystemsUnderTest};
 use self::server::{Server, free_address};
 pub(crate) use self::setup::Setup;
 use self::setup::competitor_file;
@@ -71,13 +73,6 @@ pub(crate) enum System {
     Jetstream1,
     RedisStreams,
     Etcd,
-}
-
-/// The systems to measure in turn.
-#[derive(Clone, Debug)]
-pub(crate) struct SystemsUnderTest {
-    pub(crate) systems: Vec<System>,
-    pub(crate) setup: Setup,
 }
 
 impl System {
@@ -298,15 +293,6 @@ impl StartedSystem {
             cluster: Some(cluster),
             servers: Vec::new(),
         }
-    }
-}
-
-impl SystemsUnderTest {
-    /// Returns a copy that passes further flags to `repl`.
-    pub(crate) fn with_flags(&self, flags: &[&str]) -> Self {
-        let mut under_test = self.clone();
-        under_test.setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        under_test
     }
 }
 

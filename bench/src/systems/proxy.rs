@@ -24,7 +24,7 @@ const PRODUCTION_NODES: [&str; 3] = ["10.0.0.1:7375", "10.0.0.2:7375", "10.0.0.3
 const NGINX_CONNECTIONS_PER_USER: usize = 4;
 const NGINX_CONNECTIONS_FOR_BACKEND: usize = 4_096;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Proxy {
     pub(crate) kind: ProxyKind,
     /// The Markdown page that has the configuration.

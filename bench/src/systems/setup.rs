@@ -6,53 +6,56 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::Args;
 use tempfile::TempDir;
 
 use super::{Clients, Cloud};
 
 /// Where programs are, and where they run.
-#[derive(Clone, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct Setup {
-    /// The `repl` program.
+    #[arg(long, value_name = "FILE", default_value_os_t = default_repl(), hide_default_value = true)]
+    #[arg(help = "The repl program [default: `repl` beside this one]")]
     pub(crate) repl: PathBuf,
-    /// Where data directories are created. This determines which disk is measured.
+    #[arg(long, value_name = "FILE", default_value_os_t = env::temp_dir(), hide_default_value = true)]
+    #[arg(help = "Where to create data directories, on the disk to measure [default: the temporary directory]")]
     pub(crate) dir: PathBuf,
-    /// Where `bench/peers/install` puts systems that are not Debian packages.
+    #[arg(long = "competitors", value_name = "FILE", alias = "peers")]
+    #[arg(default_value_os_t = default_competitors_dir(), hide_default_value = true)]
+    #[arg(help = "Where the other systems are installed [default: `peers` in cargo's target directory]")]
     pub(crate) competitors_dir: PathBuf,
-    /// The core that all servers are pinned to.
+    /// Pin all servers to this core, with taskset, and keep the load off it.
+    #[arg(long = "pin", value_name = "CORE")]
     pub(crate) pinned_core: Option<usize>,
-    /// Whether to say when each measurement begins and ends, for `bench/profile`.
+    /// For bench/profile: report the start and end of each measurement; start after a line on stdin.
+    #[arg(long = "announce")]
     pub(crate) profiler_markers: bool,
+
+    // The modes set the remaining fields.
+    #[arg(skip)]
     pub(crate) clients: Clients,
+    #[arg(skip)]
     pub(crate) cloud: Cloud,
     /// Further flags of `repl`.
+    #[arg(skip)]
     pub(crate) flags: Vec<String>,
     /// Whether the outgoing connections of `repl` accept the benchmark's self-signed certificate.
+    #[arg(skip)]
     pub(crate) trusts_own_certificate: bool,
     /// The header line with a token for asking `repl` about its cluster, if the flags make it need one.
+    #[arg(skip)]
     pub(crate) authorization: String,
     /// The time limit for starting and measuring one system under one workload.
+    #[arg(skip = Duration::MAX)]
     pub(crate) timeout: Duration,
 }
 
 impl Setup {
-    /// Returns the default setup, with paths relative to this program.
-    pub(crate) fn next_to_program() -> Self {
-        let program = env::current_exe().unwrap_or_default();
-        let target = program.parent().and_then(Path::parent).unwrap_or(Path::new("."));
-        Self {
-            repl: program.with_file_name("repl"),
-            dir: env::temp_dir(),
-            competitors_dir: target.join("peers"),
-            pinned_core: None,
-            profiler_markers: false,
-            clients: Clients::default(),
-            cloud: Cloud::default(),
-            flags: Vec::new(),
-            trusts_own_certificate: false,
-            authorization: String::new(),
-            timeout: Duration::MAX,
-        }
+    /// Returns a copy that passes further flags to `repl`.
+    pub(crate) fn with_flags(&self, flags: &[&str]) -> Self {
+        let mut setup = self.clone();
+        setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        setup
     }
 
     /// A directory for one system, which is deleted when dropped.
@@ -99,4 +102,15 @@ impl Setup {
 /// The path of a file in `bench/peers`.
 pub(super) fn competitor_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(path)
+}
+
+fn default_repl() -> PathBuf {
+    env::current_exe().unwrap_or_default().with_file_name("repl")
+}
+
+/// Where `bench/peers/install` puts systems that are not Debian packages.
+fn default_competitors_dir() -> PathBuf {
+    let program = env::current_exe().unwrap_or_default();
+    let target = program.parent().and_then(Path::parent).unwrap_or(Path::new("."));
+    target.join("peers")
 }

@@ -10,25 +10,31 @@ mod operations;
 mod publishes;
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 
 use self::node::{Cost, Node};
 use self::operations::Operation;
 use crate::meter::counts::ratio;
-use crate::print_progress;
 use crate::report::{self, Report, Row, ms, number};
 use crate::systems::{Setup, System};
+use crate::{parse, print_progress};
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
-    #[serde(skip)]
-    pub(crate) setup: Setup,
-    /// The number of unrelated topics or updates on the smaller node. There are a tenth as many streams.
+    /// Unrelated topics or updates on the smaller node; streams are a tenth of that.
+    #[arg(long, value_name = "N", default_value = "10000", value_parser = parse::count)]
     pub(crate) size: usize,
-    /// If set, only the operations whose names contain this text are measured.
+    /// Only operations whose names contain this.
+    #[arg(long, value_name = "TEXT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) only: Option<String>,
+    /// Seconds to repeat each operation, both alone and beside a publisher.
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Debug, Serialize)]

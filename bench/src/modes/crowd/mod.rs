@@ -5,23 +5,25 @@ mod run;
 mod scenario;
 mod verdict;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use serde::Serialize;
 
 use self::run::Run;
-use self::scenario::OVERLOAD_LEAVERS;
-pub(crate) use self::scenario::Scenario;
+use self::scenario::{OVERLOAD_LEAVERS, Scenario};
 use self::verdict::Measurement;
+use crate::load::audience::Audience;
 use crate::load::crowd::{Behaviour, Capacity, Credentials, Percent, Protocol};
 use crate::meter::affinity;
-use crate::print_progress;
 use crate::report::{self, Report};
-use crate::systems::{Fleet, Proxy, Setup, System, SystemsUnderTest};
-use crate::wire::KeyType;
+use crate::systems::{Clients, Fleet, Proxy, ProxyKind, Selection, Setup, System};
+use crate::wire::{KeyType, Transport};
+use crate::{parse, print_progress};
 
-pub(crate) const SYSTEMS: [System; 2] = [System::Repl3, System::Centrifugo];
+const SYSTEMS: [System; 2] = [System::Repl3, System::Centrifugo];
 
 /// The default of `repl`.
 const MEMBERS_MAX: usize = 200_000;
@@ -29,36 +31,74 @@ const MEMBERS_MAX: usize = 200_000;
 /// A node reserves a quarter of its connections for requests other than streams, up to this many.
 const RESERVED_CONNECTIONS_MAX: usize = 100;
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "repl-3", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
+    pub(crate) systems: Selection,
+    /// What happens to the users.
+    #[arg(long, value_name = "NAME", default_value = "failover")]
+    #[arg(value_parser = parse::one_of(&Scenario::ALL, Scenario::name))]
     pub(crate) scenario: Scenario,
+    /// Nodes in the cluster.
+    #[arg(long, value_name = "N", default_value = "3", value_parser = parse::count)]
     pub(crate) nodes: usize,
-    pub(crate) proxy: Option<Proxy>,
-    pub(crate) users: Vec<usize>,
-    /// If set, each user has their own TLS connection, and the certificate has this type of key.
-    pub(crate) tls_per_user: Option<KeyType>,
-    /// The cores for each server in [`Scenario::Kill`].
+    /// Limit each node to this many cores in `kill`, such as 0.25.
+    #[arg(long, value_name = "CORES", value_parser = parse::cores)]
     pub(crate) cpu_limit: Option<f64>,
-    /// This applies only behind a proxy, since an `EventSource` can't change its node.
-    pub(crate) event_sources: Percent,
-    /// The users who leave at the end, to show that leaves are noticed.
-    pub(crate) leavers: Percent,
-    /// The application behind `--auth-url` in [`Scenario::SignIn`].
-    pub(crate) application: Capacity,
-    /// Messages per second to single users, and to groups.
+    /// Give each user their own TLS connection, with this server key, and don't pace reconnects.
+    #[arg(long, value_name = "KEY", value_parser = parse::one_of(&KeyType::ALL, KeyType::name))]
+    pub(crate) tls_per_user: Option<KeyType>,
+    /// Send all requests through this proxy, configured as in the manual.
+    #[arg(long, value_name = "NAME", value_parser = parse::one_of(&ProxyKind::ALL, ProxyKind::name))]
+    pub(crate) proxy: Option<ProxyKind>,
+    #[arg(long, value_name = "FILE", default_value = Proxy::MANUAL, hide_default_value = true, requires = "proxy")]
+    #[arg(help = "The page with the proxy's configuration [default: docs/reverse-proxy.md]")]
+    #[serde(skip)]
+    pub(crate) manual: PathBuf,
+    /// Users behind the proxy who have a plain EventSource.
+    #[arg(long, value_name = "PERCENT", default_value = "50", value_parser = parse::percent(), requires = "proxy")]
+    pub(crate) event_sources: u8,
+    /// Users who leave at the end, as a control; 60 % leave to end an overload.
+    #[arg(long, value_name = "PERCENT", default_value = "1", value_parser = parse::percent())]
+    pub(crate) leavers: u8,
+    /// Workers of the application that checks sessions in `sign-in`.
+    #[arg(long, value_name = "N", default_value = "4", value_parser = parse::count)]
+    pub(crate) auth_workers: usize,
+    /// Seconds that a worker takes for each session.
+    #[arg(long, value_name = "SECONDS", default_value = "0.1", value_parser = parse::seconds)]
+    pub(crate) auth_seconds: f64,
+    /// Users, each with a stream of their own topic and that of a group.
+    #[arg(long, value_name = "N,…", default_value = "10000,100000", value_parser = parse::count, value_delimiter = ',')]
+    pub(crate) users: Vec<usize>,
+    /// Messages per second to single users, regardless of responses.
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::rate)]
     pub(crate) rate: f64,
+    /// Messages per second to groups.
+    #[arg(long, value_name = "N", default_value = "10", value_parser = parse::rate)]
     pub(crate) group_rate: f64,
+    /// Seconds between the heartbeats of a stream.
+    #[arg(long = "keep-alive", value_name = "N", default_value = "15", value_parser = parse::count)]
     pub(crate) keep_alive_seconds: usize,
-    /// How long the load is measured before the kill and after it, or how long the overload lasts.
+    /// Seconds of load before the kill and after it, or of overload.
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
-    /// Whether the rolling restart is left out.
+    /// Leave out the rolling restart.
+    #[arg(long)]
     pub(crate) failover_only: bool,
-    /// How long the run goes on after its scenario.
+    /// Seconds to go on after the scenario, so that users can be seen to leave.
+    #[arg(long = "settle", value_name = "SECONDS", default_value = "75", value_parser = parse::seconds)]
     pub(crate) settle_seconds: f64,
-    /// Timeout of each wait for the crowd.
+    /// Seconds to wait for all users to arrive, or to return.
+    #[arg(long = "patience", value_name = "SECONDS", default_value = "600", value_parser = parse::seconds)]
     pub(crate) patience_seconds: f64,
+    /// A further flag for the nodes of repl, such as --drain-window=60s; may be repeated.
+    #[arg(long = "flag", value_name = "FLAG", allow_hyphen_values = true)]
+    #[serde(skip)]
+    pub(crate) flags: Vec<String>,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
@@ -69,10 +109,12 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         key_type.select()?;
     }
 
-    let mut report = Report::begin("crowd", &options.under_test.setup, options.clone())?;
-    let _affinity = options.under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
+    let setup = Setup { clients: options.clients(), ..options.setup.clone() };
+    let under_test = options.systems.under_test(setup, |system| SYSTEMS.contains(&system));
+    let mut report = Report::begin("crowd", &under_test.setup, options.clone())?;
+    let _affinity = under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
     for users in &options.users {
-        for system in report.installed_systems(&options.under_test) {
+        for system in report.installed_systems(&under_test) {
             let what = format!("crowd: {}, {} users", system.name(), report::count(*users));
             print_progress(format_args!("{what}"));
             let measured = async { Run::start(options, system, *users).await?.measure().await };
@@ -83,6 +125,17 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 }
 
 impl Options {
+    fn clients(&self) -> Clients {
+        let is_plain = self.proxy.is_some() && self.tls_per_user.is_none();
+        let transport = if is_plain { Transport::Http1 } else { Transport::Http2 };
+        Clients { transport, tokens: true, compress: false, audience: Audience::OneUser }
+    }
+
+    /// The application behind `--auth-url` in [`Scenario::SignIn`].
+    fn application(&self) -> Capacity {
+        Capacity::constant(self.auth_workers, self.auth_seconds)
+    }
+
     fn behaviour(&self, system: System) -> Result<Behaviour> {
         let protocol = if system == System::Centrifugo { Protocol::Centrifugo } else { Protocol::Repl };
         let needs_repl = self.proxy.is_some() || !self.scenario.kills_a_node();
@@ -92,14 +145,15 @@ impl Options {
             keep_alive: Duration::from_secs(self.keep_alive_seconds as u64),
             credentials: if self.scenario == Scenario::SignIn { Credentials::Session } else { Credentials::Token },
             has_own_connections: self.tls_per_user.is_some(),
-            event_sources: if self.proxy.is_some() { self.event_sources } else { Percent(0) },
-            leavers: if self.scenario == Scenario::Overload { OVERLOAD_LEAVERS } else { self.leavers },
+            // Only behind a proxy, since an `EventSource` can't change its node.
+            event_sources: if self.proxy.is_some() { Percent(self.event_sources) } else { Percent(0) },
+            leavers: if self.scenario == Scenario::Overload { OVERLOAD_LEAVERS } else { Percent(self.leavers) },
         })
     }
 
     /// Changes only the settings that the scenario and this many users need.
     fn setup(&self, users: usize) -> Setup {
-        let mut setup = self.under_test.setup.clone();
+        let mut setup = Setup { clients: self.clients(), flags: self.flags.clone(), ..self.setup.clone() };
         // A limit is reported as nearly reached at 80 %.
         if 2 * users > MEMBERS_MAX && !setup.flags.iter().any(|flag| flag.starts_with("--max-members")) {
             setup.flags.push(format!("--max-members={}", 2 * users));

@@ -16,7 +16,7 @@ use crate::load::threads::LoadRuntime;
 use crate::modes::sleep_seconds;
 use crate::print_progress;
 use crate::report::{count, number};
-use crate::systems::{Fleet, System};
+use crate::systems::{Fleet, Proxy, System};
 
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(10);
 
@@ -56,15 +56,15 @@ impl<'a> Run<'a> {
         let backend_threads = LoadRuntime::start("backend")?;
         let application = if behaviour.credentials == Credentials::Session {
             let has_tls = false;
-            Some(Application::start(options.application, has_tls, backend_threads.handle()).await?)
+            Some(Application::start(options.application(), has_tls, backend_threads.handle()).await?)
         } else {
             None
         };
         let mut setup = options.setup(users);
         setup.flags.extend(application.iter().map(|application| format!("--auth-url={}", application.url)));
         let mut fleet = Fleet::start(system, &setup, options.nodes, options.keep_alive_seconds).await?;
-        if let Some(proxy) = &options.proxy {
-            fleet.add_proxy(proxy, &setup, users).await?;
+        if let Some(kind) = options.proxy {
+            fleet.add_proxy(&Proxy { kind, manual: options.manual.clone() }, &setup, users).await?;
         }
         let topics = Topics::new(users);
         let crowd = Arc::new(Crowd::new(topics, fleet.route(), behaviour)?);

@@ -160,7 +160,7 @@ async fn sign_in(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
     let began = run.begin_recovery();
     run.arrive_late(0..users).await?;
     run.phase("users sign in", NO_ELECTION, async |run| run.wait_for_streams(None).await).await?;
-    let minimum_seconds = run.options.application.minimum_seconds(users);
+    let minimum_seconds = run.options.application().minimum_seconds(users);
     let application = run.application.as_ref().map(Application::usage).unwrap_or_default();
     Ok((run.recovery_since(began), Outcome::SignIn { minimum_seconds, application }))
 }

@@ -13,29 +13,38 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use serde::{Deserialize, Serialize};
+use clap::{Args, value_parser};
+use serde::{Deserialize, Serialize, Serializer};
 
 use self::comparison::Comparison;
-pub(crate) use self::situation::Situation;
+use self::situation::Situation;
 use self::verdict::{RUNS_TO_CONFIRM, Verdict};
 use crate::meter::affinity;
-use crate::print_progress;
 use crate::report::Report;
 use crate::report::figure::Figure;
 use crate::systems::{Setup, System};
+use crate::{parse, print_progress};
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
-    #[serde(skip)]
-    pub(crate) setup: Setup,
+    /// The repl program to compare with.
+    #[arg(long, value_name = "FILE")]
     pub(crate) old: PathBuf,
-    pub(crate) new: PathBuf,
+    /// What to compare: the names of fixed situations, or the numbers of drawn ones.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    #[arg(default_values = Situation::fixed_names(), value_parser = Situation::parse)]
     #[serde(skip)]
     pub(crate) situations: Vec<Situation>,
-    /// If set, situations are drawn at random until the time limit, in place of `situations`.
+    /// Draw random situations until the time limit.
+    #[arg(long, value_name = "N", conflicts_with = "situations")]
+    #[arg(value_parser = value_parser!(u64).range(..=Situation::SEED_MAX))]
     pub(crate) seed: Option<u64>,
-    /// A situation is not repeated if the whole comparison would then take longer than this.
+    /// Repeat no situation that would end later than this after the start.
+    #[arg(long = "time-limit", value_name = "SECONDS", default_value = "1200", value_parser = parse::seconds)]
     pub(crate) time_limit_seconds: f64,
+    #[command(flatten)]
+    #[serde(rename = "new", serialize_with = "serialize_program")]
+    pub(crate) setup: Setup,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +68,7 @@ struct RunReport {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Report<Options, Comparison>> {
-    for program in [&options.old, &options.new] {
+    for program in [&options.old, &options.setup.repl] {
         ensure!(program.is_file(), "there is no server at {}", program.display());
     }
     let mut report = Report::begin("released", &options.setup, options.clone())?;
@@ -127,7 +136,7 @@ impl Series {
     fn run_once(&mut self, options: &Options, side: Side) -> Result<()> {
         let program = match side {
             Side::Old => &options.old,
-            Side::New => &options.new,
+            Side::New => &options.setup.repl,
         };
         let mut command = Command::new(env::current_exe()?);
         command.args(self.situation.command().split(' ')).arg("--json");
@@ -164,10 +173,14 @@ impl Series {
 
     /// A line that describes the situation, and one with the shell command that repeats its comparison.
     fn instructions(&self, options: &Options) -> Result<String> {
-        let paths = [&env::current_exe()?, &options.old, &options.new];
+        let paths = [&env::current_exe()?, &options.old, &options.setup.repl];
         let [bench, old, new] = paths.map(|path| path.to_string_lossy().into_owned());
         let name = self.situation.to_string();
         let command = shlex::try_join([&bench, "released", "--old", &old, "--repl", &new, "--situations", &name])?;
         Ok(format!("{name}: {}\n    {command}", self.situation.description()))
     }
+}
+
+fn serialize_program<S: Serializer>(setup: &Setup, to: S) -> Result<S::Ok, S::Error> {
+    setup.repl.serialize(to)
 }

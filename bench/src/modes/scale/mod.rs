@@ -12,6 +12,7 @@ mod measurement;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
@@ -20,8 +21,9 @@ pub(crate) use self::measurement::{Figure, Measurement, Operation};
 use crate::meter::affinity;
 use crate::meter::counts::to_f64;
 use crate::meter::process::ThreadTimes;
+use crate::parse;
 use crate::report::{Report, count};
-use crate::systems::{RunningSystem, Setup, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, Selection, Setup, System};
 
 pub(crate) const SYSTEMS: [System; 3] = [System::Repl, System::Jetstream1, System::RedisStreams];
 
@@ -39,16 +41,27 @@ const STEP_TIMEOUT_PER_MESSAGE: Duration = Duration::from_micros(100);
 const IDLE_FOR: Duration = Duration::from_millis(250);
 const IDLE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Options {
+    #[arg(long, value_name = "NAME,…", default_value = "all", help = Selection::HELP)]
     #[serde(skip)]
-    pub(crate) under_test: SystemsUnderTest,
-    /// One row per number of topics and system.
+    pub(crate) systems: Selection,
+    /// Number of topics.
+    #[arg(long, value_name = "N,…", default_value = "100000,1000000")]
+    #[arg(value_parser = parse::count, value_delimiter = ',')]
     pub(crate) topics: Vec<usize>,
-    /// Messages that each topic is filled with.
+    /// Messages that each topic is filled with, up to 1000.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = parse::count)]
     pub(crate) history: usize,
+    /// Bytes of a message's value.
+    #[arg(long, value_name = "N", default_value = "80", value_parser = parse::value_bytes)]
     pub(crate) value_bytes: usize,
+    /// Seconds to measure each workload.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
+    #[command(flatten)]
+    #[serde(skip)]
+    pub(crate) setup: Setup,
 }
 
 /// One system with one number of topics.
@@ -60,9 +73,10 @@ struct Run<'a> {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("scale", &options.under_test.setup, options.clone())?;
-    let _affinity = options.under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
-    let systems = report.installed_systems(&options.under_test);
+    let under_test = options.systems.under_test(options.setup.clone(), |system| SYSTEMS.contains(&system));
+    let mut report = Report::begin("scale", &under_test.setup, options.clone())?;
+    let _affinity = under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
+    let systems = report.installed_systems(&under_test);
     for &topics in &options.topics {
         for &system in &systems {
             let needed_mib = (topics * expected_bytes_per_topic(system)) >> 20;
@@ -122,7 +136,7 @@ impl Options {
         if topics < DEFAULT_CHECKPOINTS_TOPICS_MIN {
             flags.extend(["--checkpoint-interval=100ms", "--checkpoint-bytes=256KiB"]);
         }
-        self.under_test.with_flags(&flags).setup
+        self.setup.with_flags(&flags)
     }
 
     fn duration(&self) -> Duration {

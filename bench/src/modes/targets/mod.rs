@@ -15,6 +15,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
@@ -24,34 +25,42 @@ use self::production::Production;
 use self::runs::Runner;
 use self::scale::Scale;
 use crate::meter::affinity;
+use crate::parse;
 use crate::report::plot::Plot;
 use crate::report::{Output, Table, page};
-use crate::systems::SystemsUnderTest;
+use crate::systems::{Selection, Setup};
 
-#[derive(Clone, Debug)]
+#[derive(Args, Debug)]
 pub(crate) struct Options {
-    pub(crate) under_test: SystemsUnderTest,
-    pub(crate) scope: Scope,
-    /// Time to measure each workload.
+    #[arg(long, value_name = "NAME,…", default_value = "all", help = Selection::HELP)]
+    pub(crate) systems: Selection,
+    /// Seconds to measure each workload.
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = parse::seconds)]
     pub(crate) seconds: f64,
-    /// Runs of each workload.
+    /// Only the loads of browsers in production: TLS, HTTP/2, tokens, a topic for each user.
+    #[arg(long)]
+    pub(crate) production: bool,
+    /// Only the loads of `scale`, with these numbers of topics.
+    #[arg(long, value_name = "N,…", value_parser = parse::count, value_delimiter = ',', conflicts_with = "production")]
+    pub(crate) topics: Vec<usize>,
+    /// Runs of each workload; the table shows the median.
+    #[arg(long, value_name = "N", default_value = "3", value_parser = parse::count)]
     pub(crate) repeat: usize,
+    /// Obsolete and ignored: the duration of a workload that is no longer run.
+    #[arg(long = "battery-seconds", value_name = "SECONDS", default_value = "10")]
+    #[arg(value_parser = parse::seconds, hide = true)]
+    pub(crate) _battery_seconds: f64,
     /// Number of leaders to kill.
+    #[arg(long, value_name = "N", default_value = "10", value_parser = parse::count)]
     pub(crate) rounds: usize,
-    /// Divisor of all other counts, for quick tests. Counts that become equal are measured once.
+    /// Divide the numbers of clients, topics and messages by N, for a quick test.
+    #[arg(long = "scale-down", value_name = "N", default_value = "1", value_parser = parse::count, alias = "divide")]
     pub(crate) scale_divisor: usize,
-    /// The page for the tables of targets, and for figures whose markers the page of the figures lacks.
+    /// Update the targets, and the tables that --report lacks, in this Markdown page.
+    #[arg(long = "targets-report", value_name = "FILE")]
     pub(crate) targets_page: Option<PathBuf>,
-}
-
-/// The workloads to measure.
-#[derive(Clone, Debug)]
-pub(crate) enum Scope {
-    All,
-    /// The loads of browsers in production.
-    Production,
-    /// These numbers of topics.
-    Topics(Vec<usize>),
+    #[command(flatten)]
+    pub(crate) setup: Setup,
 }
 
 /// All results except those of the production workloads.
@@ -72,22 +81,20 @@ struct Suite<'a> {
 
 /// Measures, prints the targets, and updates the Markdown pages.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
-    let mut suite = Suite { options, output, runner: Runner::begin(&options.under_test.setup)?, targets: Vec::new() };
-    let (production, findings) = match &options.scope {
-        Scope::All => {
-            let production = suite.production().await?;
-            let general = Some(suite.general().await?);
-            // This part runs last, since it leaves the disk busy.
-            let scale = suite.scale(scale::TOPICS).await?;
-            suite.write_machine("machine", options.repeat)?;
-            (Some(production), Some(Findings { general, scale }))
-        }
-        Scope::Production => (Some(suite.production().await?), None),
-        Scope::Topics(sizes) => {
-            let scale = suite.scale(sizes).await?;
-            suite.write_machine("scale-machine", 1)?;
-            (None, Some(Findings { general: None, scale }))
-        }
+    let mut suite = Suite { options, output, runner: Runner::begin(&options.setup)?, targets: Vec::new() };
+    let (production, findings) = if options.production {
+        (Some(suite.production().await?), None)
+    } else if !options.topics.is_empty() {
+        let scale = suite.scale(&options.topics).await?;
+        suite.write_machine("scale-machine", 1)?;
+        (None, Some(Findings { general: None, scale }))
+    } else {
+        let production = suite.production().await?;
+        let general = Some(suite.general().await?);
+        // This part runs last, since it leaves the disk busy.
+        let scale = suite.scale(scale::TOPICS).await?;
+        suite.write_machine("machine", options.repeat)?;
+        (Some(production), Some(Findings { general, scale }))
     };
     let Suite { runner, targets, .. } = suite;
     let text = if output.json {

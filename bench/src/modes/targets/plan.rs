@@ -12,7 +12,7 @@ use crate::systems::System::{
     self, Axum, Baseline, Centrifugo, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis,
     RedisStreams, Repl, Repl3, ReplHub, ReplHub3,
 };
-use crate::systems::{Setup, SystemsUnderTest};
+use crate::systems::{Selection, Setup, SystemsUnderTest};
 
 /// Value size for fan-out: typical for browsers.
 const VALUE_BYTES: usize = 150;
@@ -27,10 +27,10 @@ pub(super) const IN_FLIGHT: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(180);
 
-pub(super) type PacedRuns = Runs<delivery::Options, latency::Measurement>;
+pub(super) type PacedRuns = Runs<delivery::Workload, latency::Measurement>;
 pub(super) type IdleRuns = Runs<idle::Options, idle::Measurement>;
 pub(super) type ResumeRuns = Runs<resume::Options, resume::Measurement>;
-pub(super) type FanoutRuns = Runs<delivery::Options, fanout::Measurement>;
+pub(super) type FanoutRuns = Runs<delivery::Workload, fanout::Measurement>;
 pub(super) type PublishRuns = Runs<publish::Options, publish::Measurement>;
 
 #[derive(Debug, Serialize)]
@@ -98,7 +98,7 @@ impl Measurements {
 
 impl Plan<'_> {
     pub(super) async fn paced(&mut self, under_test: SystemsUnderTest) -> PacedRuns {
-        let workload = delivery::Options {
+        let workload = delivery::Workload {
             under_test,
             subscribers: self.options.scaled_counts(&[1_000]),
             publishers: 8,
@@ -118,8 +118,8 @@ impl Plan<'_> {
         under_test: SystemsUnderTest,
         rate: f64,
         publishers: usize,
-    ) -> Runs<delivery::Options, users::Measurement> {
-        let workload = delivery::Options {
+    ) -> Runs<delivery::Workload, users::Measurement> {
+        let workload = delivery::Workload {
             under_test,
             subscribers: self.options.scaled_counts(&[2_000]),
             publishers,
@@ -140,7 +140,7 @@ impl Plan<'_> {
         subscribers: &[usize],
         in_flight: usize,
     ) -> FanoutRuns {
-        let workload = delivery::Options {
+        let workload = delivery::Workload {
             under_test,
             subscribers: self.options.scaled_counts(subscribers),
             publishers: 32,
@@ -156,17 +156,19 @@ impl Plan<'_> {
 
     pub(super) async fn idle(&mut self, under_test: SystemsUnderTest, subscribers: usize, runs: usize) -> IdleRuns {
         let workload = idle::Options {
-            under_test,
+            systems: Selection(under_test.systems),
             subscribers: self.options.scaled_counts(&[subscribers]),
             arrival_seconds: 0.0,
             seconds: self.options.seconds.min(1.0),
+            clients: under_test.setup.clients,
+            setup: under_test.setup,
         };
         self.runner.measure(runs, async || idle::run(&workload).await).await
     }
 
     async fn publish(&mut self, under_test: SystemsUnderTest, publishers: &[usize], batch: usize) -> PublishRuns {
         let workload = publish::Options {
-            under_test,
+            systems: Selection(under_test.systems),
             publishers: self.options.scaled_counts(publishers),
             batch,
             idempotency_keys: false,
@@ -175,13 +177,14 @@ impl Plan<'_> {
             leader_only: true,
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
+            setup: under_test.setup,
         };
         self.runner.measure(self.options.repeat, async || publish::run(&workload).await).await
     }
 
     async fn publish_to_topics(&mut self, under_test: SystemsUnderTest, topics: usize) -> PublishRuns {
         let workload = publish::Options {
-            under_test,
+            systems: Selection(under_test.systems),
             publishers: vec![64],
             batch: 1,
             idempotency_keys: false,
@@ -190,6 +193,7 @@ impl Plan<'_> {
             leader_only: true,
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
+            setup: under_test.setup,
         };
         self.runner.measure(self.options.repeat, async || publish::run(&workload).await).await
     }
@@ -197,12 +201,14 @@ impl Plan<'_> {
     pub(super) async fn resume(&mut self, mut under_test: SystemsUnderTest, behind: usize, runs: usize) -> ResumeRuns {
         under_test.setup.timeout = self.options.timeout(RESUME_TIMEOUT);
         let workload = resume::Options {
-            under_test,
+            systems: Selection(under_test.systems),
             subscribers: self.options.scaled_counts(&[10_000]),
             behind: self.options.scaled(behind),
             rate: 200.0,
             value_bytes: self.value_bytes,
             seconds: self.options.seconds,
+            clients: under_test.setup.clients,
+            setup: under_test.setup,
         };
         self.runner.measure(runs, async || resume::run(&workload).await).await
     }
@@ -217,8 +223,8 @@ impl Plan<'_> {
 impl Options {
     /// The subset of `systems` selected on the command line.
     pub(super) fn selected(&self, systems: &[System]) -> SystemsUnderTest {
-        let systems = self.under_test.systems.iter().copied().filter(|system| systems.contains(system)).collect();
-        SystemsUnderTest { systems, setup: Setup { timeout: self.timeout(TIMEOUT), ..self.under_test.setup.clone() } }
+        let setup = Setup { timeout: self.timeout(TIMEOUT), ..self.setup.clone() };
+        self.systems.under_test(setup, |system| systems.contains(&system))
     }
 
     /// Like [`Self::selected`], but pins the servers to `core`, unless the command line names another core.

@@ -36,7 +36,7 @@ const USERS: Clients = Clients { audience: Audience::OneUser, ..HTTP2 };
 pub(super) struct Production {
     paced: PacedRuns,
     idle: IdleRuns,
-    users: Runs<delivery::Options, users::Measurement>,
+    users: Runs<delivery::Workload, users::Measurement>,
     saturated: FanoutRuns,
     resume: ResumeRuns,
 }

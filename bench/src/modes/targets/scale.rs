@@ -9,6 +9,7 @@ use super::evaluate::Target;
 use super::runs::{Runner, Runs};
 use crate::modes::scale::{self, Figure, Measurement, Operation};
 use crate::report::{Table, count};
+use crate::systems::Selection;
 use crate::systems::System::{self, Jetstream1, Repl};
 
 /// The numbers of topics in a run of all workloads.
@@ -27,12 +28,14 @@ pub(super) struct Scale<'a> {
 
 impl<'a> Scale<'a> {
     pub(super) async fn measure(options: &'a Options, runner: &mut Runner, sizes: &'a [usize]) -> Self {
+        let under_test = options.selected(&scale::SYSTEMS);
         let workload = scale::Options {
-            under_test: options.selected(&scale::SYSTEMS),
+            systems: Selection(under_test.systems),
             topics: options.scaled_counts(sizes),
             history: 1,
             value_bytes: 80,
             seconds: 2.0 * options.seconds,
+            setup: under_test.setup,
         };
         Self { options, sizes, runs: runner.measure(1, async || scale::run(&workload).await).await }
     }

@@ -8,14 +8,12 @@ mod limits;
 mod relay;
 mod volume;
 
-use serde::Serialize;
-
 pub(crate) use self::limits::Disk;
 pub(super) use self::relay::Relay;
 pub(crate) use self::volume::{SERVE_VOLUME, Volume, serve as serve_volume};
 
 /// The disks and the network of a `repl` cluster. The default imitates nothing.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cloud {
     pub(crate) disk: Disk,
     /// The round-trip time between any two nodes. Clients have no delay.
