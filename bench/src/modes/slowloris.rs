@@ -29,8 +29,7 @@ pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) systems: Selection,
     /// Connections that send request headers one byte at a time.
-    #[arg(long, value_name = "N", default_value = "5000", value_parser = parse::count, alias = "heads")]
-    #[serde(rename = "heads")]
+    #[arg(long, value_name = "N", default_value = "5000", value_parser = parse::count)]
     pub(crate) slow_requests: usize,
     /// Streams that are never read.
     #[arg(long, value_name = "N", default_value = "1000", value_parser = parse::count)]

@@ -108,8 +108,8 @@ impl Fleet {
         }
     }
 
-    /// Fetches the metrics of each running node of `repl`. It retries, because in 0.4.0 a node at its connection limit
-    /// closes new connections.
+    /// Fetches the metrics of each running node of `repl`. It retries, because a node at its connection limit closes new
+    /// connections.
     pub(crate) async fn counters(&self) -> Result<Vec<Counters>> {
         let Nodes::Repl(cluster) = &self.nodes else { return Ok(Vec::new()) };
         let deadline = Instant::now() + METRICS_TIMEOUT;

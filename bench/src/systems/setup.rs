@@ -20,7 +20,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "FILE", default_value_os_t = env::temp_dir(), hide_default_value = true)]
     #[arg(help = "Where to create data directories, on the disk to measure [default: the temporary directory]")]
     pub(crate) dir: PathBuf,
-    #[arg(long = "competitors", value_name = "FILE", alias = "peers")]
+    #[arg(long = "competitors", value_name = "FILE")]
     #[arg(default_value_os_t = default_competitors_dir(), hide_default_value = true)]
     #[arg(help = "Where the other systems are installed [default: `peers` in cargo's target directory]")]
     pub(crate) competitors_dir: PathBuf,

@@ -46,15 +46,11 @@ pub(crate) struct Options {
     /// Runs of each workload; the table shows the median.
     #[arg(long, value_name = "N", default_value = "3", value_parser = parse::count)]
     pub(crate) repeat: usize,
-    /// Obsolete and ignored: the duration of a workload that is no longer run.
-    #[arg(long = "battery-seconds", value_name = "SECONDS", default_value = "10")]
-    #[arg(value_parser = parse::seconds, hide = true)]
-    pub(crate) _battery_seconds: f64,
     /// Number of leaders to kill.
     #[arg(long, value_name = "N", default_value = "10", value_parser = parse::count)]
     pub(crate) rounds: usize,
     /// Divide the numbers of clients, topics and messages by N, for a quick test.
-    #[arg(long = "scale-down", value_name = "N", default_value = "1", value_parser = parse::count, alias = "divide")]
+    #[arg(long = "scale-down", value_name = "N", default_value = "1", value_parser = parse::count)]
     pub(crate) scale_divisor: usize,
     /// Update the targets, and the tables that --report lacks, in this Markdown page.
     #[arg(long = "targets-report", value_name = "FILE")]
