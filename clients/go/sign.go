@@ -23,13 +23,13 @@ const (
 
 // Claims say who has a token, and what it allows. Permissions are names or patterns, in which {sub} is the Subject.
 type Claims struct {
-	Subject   string   `json:"-"` // The user's id. A token without one counts as a backend's.
+	Subject   string   `json:"-"` // The user's id.
 	Publish   []string `json:"publish,omitempty"`
 	Subscribe []string `json:"subscribe,omitempty"`
 	Manage    []string `json:"manage,omitempty"`   // The topics that it may create and delete.
 	Presence  []string `json:"presence,omitempty"` // The users whose online status it may read.
 	Data      any      `json:"data,omitempty"`     // What member lists show of the user.
-	Service   bool     `json:"service,omitempty"`  // Lifts the limits for each user. Never give that to a browser.
+	Service   bool     `json:"service,omitempty"`  // Marks a backend, which may end topics and has no per-user limits. Never give that to a browser.
 	Admin     bool     `json:"admin,omitempty"`    // Allows revocations, policies, metrics and the console.
 
 	ExpiresIn        time.Duration `json:"-"` // Default: an hour.

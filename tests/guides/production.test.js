@@ -86,7 +86,7 @@ testInOwnNetwork("production's settings file gives its policy to `repl dev` and 
     import {startBroker} from '@repl-broker/client/testing'
 
     const broker = await startBroker({config: 'repl.toml'})
-    for (const options of [{url: 'http://127.0.0.1:7395'}, {url: broker.url, token: () => signToken(broker.secret, {publish: '**'})}]) {
+    for (const options of [{url: 'http://127.0.0.1:7395'}, {url: broker.url, token: () => signToken(broker.secret, {service: true, publish: '**'})}]) {
       for (const topic of ['orders:ada', 'other']) {
         console.log(await createClient(options).publish(topic, 1).then(() => 'stored', ({code}) => code))
       }

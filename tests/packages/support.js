@@ -113,7 +113,7 @@ export function checkClient(project, env = WITH_PROGRAM) {
     import {signToken} from '@repl-broker/client/server'
     import {startBroker} from '@repl-broker/client/testing'
     const {url, secret} = await startBroker({args: ['--auto-create']})
-    const client = createClient({url, token: await signToken(secret, {publish: 'news', subscribe: 'news'})})
+    const client = createClient({url, token: await signToken(secret, {service: true, publish: 'news', subscribe: 'news'})})
     const received = new Promise((resolve) => client.subscribe('news', resolve, {from: 'earliest'}))
     await client.publish('news', 'hello')
     console.log((await received).value)
@@ -138,7 +138,7 @@ export function checkPythonClient(install, env = WITH_PROGRAM) {
   const script = `from repl_broker import Client, sign_token
 from repl_broker.testing import start_broker
 with start_broker(args=["--auto-create"]) as broker:
-    client = Client(broker.url, token=sign_token(broker.secret, publish="news", subscribe="news"))
+    client = Client(broker.url, token=sign_token(broker.secret, service=True, publish="news", subscribe="news"))
     client.publish("news", "hello")
     print(next(client.subscribe("news", after="earliest")).value)`
   const options = {cwd: project, env, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}

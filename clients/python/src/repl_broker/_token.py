@@ -50,7 +50,7 @@ def sign_token(
         manage: The topics or patterns that the token may create, change and delete.
         presence: The users whose online status the token may read.
         data: Data about the user that other users see in member lists: up to 1 KiB of JSON.
-        service: Marks a backend, to which per-user limits don't apply. Never give such a token to a browser.
+        service: Marks a backend, which may end topics and has no per-user limits. Never give it to a browser.
         admin: Grants access to revocations, policies, metrics and the console, but not to any topic.
         lift: Together with `admin`, allows lifting (undoing) revocations.
         expires_in: How long the token is valid, in seconds.
