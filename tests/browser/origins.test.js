@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 
-import {Broker} from './support/broker.js'
-import {openPage, skip, subscribe} from './support/page.js'
+import {Broker, freePorts} from './support/broker.js'
+import {browse, openPage, skip, subscribe} from './support/page.js'
+import {skipWithout, startProxy} from './support/proxy.js'
 import {until} from './support/until.js'
 
 test('a page of a foreign origin can neither subscribe nor publish', {skip}, async (t) => {
-  const node = await Broker.start(t)
+  const node = await Broker.start(t, '--insecure')
   await node.create('news')
   const page = await openPage(t, {host: 'other.example'})
   const stream = await subscribe(page, `${node.url}/sse?topic=news`)
@@ -22,7 +23,7 @@ test('a page of a foreign origin can neither subscribe nor publish', {skip}, asy
 test('a page of an origin allowed by --cors-origin can subscribe, resume and publish', {skip}, async (t) => {
   const page = await openPage(t, {host: 'other.example'})
   const origin = await page.evaluate(() => location.origin)
-  const node = await Broker.start(t, '--cors-origin', origin)
+  const node = await Broker.start(t, '--insecure', '--cors-origin', origin)
   await node.create('news')
   const stream = await subscribe(page, `${node.url}/sse?topic=news`)
   await stream.next('repl.ready')
@@ -38,4 +39,35 @@ test('a page of an origin allowed by --cors-origin can subscribe, resume and pub
   const second = await publish('second')
   await stream.message(second.id)
   assert.deepEqual((await stream.messages()).map(({data}) => data), [first, second])
+})
+
+test('behind a plain proxy, a node without a key tells a public page why it refuses, and logs it', {skip: skip || skipWithout('nginx')}, async (t) => {
+  const node = await Broker.start(t)
+  await node.create('news')
+  const port = await freePorts()
+  await startProxy(t, 'nginx', `daemon off; pid pid; error_log stderr; events {} http {
+    access_log off;
+    server {
+      listen 127.0.0.1:${port};
+      location = /page { default_type text/html; return 200 '<!doctype html><title>empty</title>'; }
+      location / { proxy_pass ${node.url}; }
+    }
+  }`, port)
+  const site = `http://other.example:${port}`
+
+  // A GET to the page's own origin has only `Referer`. A DELETE to another origin needs a preflight.
+  for (const page of [await browse(t, `${site}/page`), await openPage(t, {host: 'other.example'})]) {
+    for (const method of ['GET', 'DELETE']) {
+      const {status, code, detail} = await page.evaluate(
+        async ({url, method}) => (await fetch(url, {method})).json(),
+        {url: `${site}/topics/news`, method},
+      )
+      assert.deepEqual({status, code}, {status: 403, code: 'local-only'})
+      assert.match(detail, /--insecure/)
+    }
+  }
+
+  assert.equal((await node.get('/topics/news')).name, 'news')
+  const isRefusal = (line) => line.includes(site) && line.includes('--insecure')
+  await until('the refusal in the log', () => node.log().split('\n').some(isRefusal))
 })

@@ -103,7 +103,7 @@ for (const name of Object.keys(PROXIES)) {
 for (const name of Object.keys(PROXIES)) {
   test(`${name} tells the streams of another origin to retry until a node is back`, {skip: skip || skipWithout(name)}, async (t) => {
     const page = await openPage(t, {host: 'other.example'})
-    const node = await Broker.start(t, '--auto-create', '--cors-origin', new URL(page.url()).origin)
+    const node = await Broker.start(t, '--insecure', '--auto-create', '--cors-origin', new URL(page.url()).origin)
     // Caddy would wait for a node during each request.
     const url = await startInFrontOf(t, name, [node, node, node], (settings) => settings.replaceAll('_duration 5s', '_duration 100ms'))
     const untilAllHave = (...values) =>

@@ -62,13 +62,13 @@ export class Broker {
   async run() {
     this.spawn()
     await until('a node that serves', () => this.isReady()).catch((error) => {
-      error.message += `\nat ${this.url}, signal ${this.#process.signalCode}:\n${this.#log()}`
+      error.message += `\nat ${this.url}, signal ${this.#process.signalCode}:\n${this.log()}`
       throw error
     })
   }
 
   async isReady() {
-    if (this.#process.exitCode !== null) throw new Error(`the node has exited; its log ends with:\n${this.#log()}`)
+    if (this.#process.exitCode !== null) throw new Error(`the node has exited; its log ends with:\n${this.log()}`)
     return (await fetch(`${this.url}/readyz`).catch(() => undefined))?.ok
   }
 
@@ -96,7 +96,8 @@ export class Broker {
     if (code !== 0) throw new Error(`repl cluster ${command.join(' ')} ended with ${code}: ${stderr}`)
   }
 
-  #log() {
+  /** The last lines of the node's log. */
+  log() {
     return readFileSync(join(this.#dir, 'log'), 'utf8').split('\n').slice(-20).join('\n')
   }
 
