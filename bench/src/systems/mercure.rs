@@ -31,7 +31,8 @@ pub(super) async fn start_repl(setup: &Setup, dir: &Path, nodes: usize, flags: &
 
     let hub =
         ["--mercure-publisher-key-file", &key.to_string_lossy(), "--mercure-anonymous", "--mercure-legacy-tokens"];
-    let cluster = Cluster::start(setup, dir, nodes, &[flags, &hub].concat()).await?;
+    // Without `--insecure`, a hub refuses the benchmark's requests for /cluster and /metrics.
+    let cluster = Cluster::start(setup, dir, nodes, &[flags, &hub, &["--insecure"]].concat()).await?;
     let started = started(cluster.version().to_owned(), cluster.addresses());
     Ok(StartedSystem { cluster: Some(cluster), ..started })
 }

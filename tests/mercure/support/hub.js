@@ -49,7 +49,8 @@ export const PROTOCOL_VERSIONS = [
  * @param {string} origin The origin of the pages that subscribe.
  */
 export function startHub(t, origin) {
-  return startCluster(t, ...keyFlags(t), '--mercure-issuer', ISSUER, '--cors-origin', origin)
+  // `--insecure` opens /cluster, where the tests find the leader. The hub still checks its tokens.
+  return startCluster(t, ...keyFlags(t), '--insecure', '--mercure-issuer', ISSUER, '--cors-origin', origin)
 }
 
 /**
