@@ -1,6 +1,6 @@
-"""What all jobs share: processes, alternating rounds and the rows of the table.
+"""What all jobs share: processes, alternating trials and the rows of the table.
 
-A job is a module in jobs/ whose `run` yields rows. Each side of a comparison is a worker: a process that runs one round
+A job is a module in jobs/ whose `run` yields rows. Each side of a comparison is a worker: a process that runs one trial
 for each line on its standard input, and then prints a line of JSON. Its CPU time is read from outside.
 """
 
@@ -18,10 +18,10 @@ from statistics import median
 from typing import Any
 
 HERE = Path(__file__).resolve().parent
-ROUND_SECONDS_MAX = 120
+TRIAL_SECONDS_MAX = 120
 
 Figures = dict[str, float]
-# Runs one round. Its argument is a name that no other round has, for use in the names of topics.
+# Runs one trial. Its argument is a name that no other trial has, for use in the names of topics.
 Side = Callable[[str], Figures]
 
 
@@ -73,8 +73,8 @@ class Worker:
         self.process = bench.start(*command, json.dumps(settings), cwd=project, **pipes)
         expect(self._read(), "ready")
 
-    def round(self, name: str, meanwhile: Callable[[], object] = lambda: None) -> tuple[float, Any]:
-        """Returns the CPU time of a round in µs, and its result."""
+    def trial(self, name: str, meanwhile: Callable[[], object] = lambda: None) -> tuple[float, Any]:
+        """Returns the CPU time of a trial in µs, and its result."""
         before = cpu_us(self.process)
         self.process.stdin.write(f"{name}\n".encode())
         self.process.stdin.flush()
@@ -88,16 +88,16 @@ class Worker:
         return bool(poll.poll(within_seconds * 1000))
 
     def _read(self) -> object:
-        line = self.has_answered(ROUND_SECONDS_MAX) and self.process.stdout.readline()
+        line = self.has_answered(TRIAL_SECONDS_MAX) and self.process.stdout.readline()
         if not line:
             raise RuntimeError(f"{self.process.args[:-1]} has failed or timed out")
         return json.loads(line)
 
 
-def alternate(*sides: Side, warm_ups: int = 3, rounds: int = 7) -> list[Figures]:
+def alternate(*sides: Side, warm_ups: int = 3, trials: int = 7) -> list[Figures]:
     """Lets the sides take turns, and returns the medians of each side's figures after the warm-up."""
-    turns = [[side(f"r{turn}s{n}") for n, side in enumerate(sides)] for turn in range(warm_ups + rounds)]
-    by_side = zip(*turns[warm_ups:], strict=True)
+    results = [[side(f"r{trial}s{n}") for n, side in enumerate(sides)] for trial in range(warm_ups + trials)]
+    by_side = zip(*results[warm_ups:], strict=True)
     return [{name: median(each[name] for each in figures) for name in figures[0]} for figures in by_side]
 
 

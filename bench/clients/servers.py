@@ -1,4 +1,4 @@
-"""The servers that the clients talk to. Each can count its messages, so that a job can check what a round has stored."""
+"""The servers that the clients talk to. Each can count its messages, so that a job can check what a trial has stored."""
 
 import asyncio
 import json
@@ -95,11 +95,11 @@ class Redis:
 
 
 def storing(worker: Worker, server: Node | Nats | Redis, count: int) -> Side:
-    """A side whose rounds store `count` messages. Its figure is the worker's CPU time for each message."""
+    """A side whose trials store `count` messages. Its figure is the worker's CPU time for each message."""
 
     def side(name: str) -> Figures:
         stored = server.stored()
-        cpu, _ = worker.round(name)
+        cpu, _ = worker.trial(name)
 
         expect(server.stored() - stored, count)
         return {"cpu": cpu / count}

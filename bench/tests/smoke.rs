@@ -232,7 +232,7 @@ fn a_failure_does_not_lose_the_results_of_other_systems() {
 fn a_cluster_recovers_each_time_its_leader_is_killed() {
     let rows = rows("failover --rounds 2");
     for row in &rows {
-        assert_eq!((count(row, "rounds"), count(row, "acknowledged")), (2, 2), "{row}");
+        assert_eq!((count(row, "kills"), count(row, "acknowledged")), (2, 2), "{row}");
         assert!((2..=count(row, "sent")).contains(&count(row, "stored")), "{row}");
         let downtime = &row["down"];
         assert_positive(downtime, &["p50_us", "max_us"]);

@@ -28,12 +28,12 @@ var settings struct {
 
 var ctx = context.Background()
 
-// A round returns the characters of text that it has read.
-type round func() int
+// A trial returns the characters of text that it has read.
+type trial func() int
 
 func main() {
 	check(json.Unmarshal([]byte(os.Args[1]), &settings, json.MatchCaseInsensitiveNames(true)))
-	run := map[string]func() round{
+	run := map[string]func() trial{
 		"publish_repl": publishRepl, "publish_nats": publishNats, "read_repl": readRepl, "read_nats": readNats,
 	}[settings.Side]()
 	fmt.Println(`"ready"`)
@@ -42,18 +42,18 @@ func main() {
 	}
 }
 
-func publishRepl() round {
+func publishRepl() trial {
 	client := must(repl.New(repl.Config{URLs: []string{settings.URL}}))
 	return inBursts(func(n string) { must(client.Publish(ctx, "user:"+n, settings.Value)) })
 }
 
-func publishNats() round {
+func publishNats() trial {
 	stream := must(jetstream.New(must(nats.Connect(settings.URL))))
 	return inBursts(func(n string) { must(stream.Publish(ctx, "user."+n, must(json.Marshal(settings.Value)))) })
 }
 
 // inBursts publishes from a goroutine for each topic, as a server's handlers do.
-func inBursts(publish func(n string)) round {
+func inBursts(publish func(n string)) trial {
 	return func() int {
 		for range settings.Count / settings.Topics {
 			var calls sync.WaitGroup
@@ -66,7 +66,7 @@ func inBursts(publish func(n string)) round {
 	}
 }
 
-func readRepl() round {
+func readRepl() trial {
 	client := must(repl.New(repl.Config{URLs: []string{settings.URL}}))
 	return func() (characters int) {
 		left := settings.Count
@@ -83,7 +83,7 @@ func readRepl() round {
 }
 
 // readNats has an ordered consumer, which like a subscription sends no acknowledgements.
-func readNats() round {
+func readNats() trial {
 	stream := must(jetstream.New(must(nats.Connect(settings.URL))))
 	return func() (characters int) {
 		messages := must(must(stream.OrderedConsumer(ctx, "users", jetstream.OrderedConsumerConfig{})).Messages())

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from servers import Node, Redis
 
-from bench import ROUND_SECONDS_MAX, Bench, Figures, Row, alternate, expect, value_of
+from bench import TRIAL_SECONDS_MAX, Bench, Figures, Row, alternate, expect, value_of
 
 VALUE = json.dumps(value_of(100), separators=(",", ":"))
 
@@ -33,7 +33,7 @@ def compare(bench: Bench, count: int) -> list[Figures]:
         line = "*5\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in ["XADD", key, "*", "value", VALUE])
         return write_and_read([*redis_cli, "--pipe"], line, [*redis_cli, "XRANGE", key, "-", "+"], count)
 
-    return alternate(with_repl, with_redis, warm_ups=1, rounds=5)
+    return alternate(with_repl, with_redis, warm_ups=1, trials=5)
 
 
 def write_and_read(write: list[str], line: str, read: list[str], count: int) -> Figures:
@@ -46,6 +46,6 @@ def write_and_read(write: list[str], line: str, read: list[str], count: int) -> 
 def execute(command: list[str], text: str) -> tuple[float, str]:
     """Returns the CPU time of a command in µs, and its output."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    done = subprocess.run(command, input=text.encode(), stdout=subprocess.PIPE, check=True, timeout=ROUND_SECONDS_MAX)
+    done = subprocess.run(command, input=text.encode(), stdout=subprocess.PIPE, check=True, timeout=TRIAL_SECONDS_MAX)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1e6, done.stdout.decode()

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 from jobs.responses import MODEL, TOKENS
 from servers import Node
 
-from bench import ROUND_SECONDS_MAX, Bench, Figures, Row, Side, Worker, alternate, expect
+from bench import TRIAL_SECONDS_MAX, Bench, Figures, Row, Side, Worker, alternate, expect
 
 # The responses that one process must handle, and the goal.
 RESPONSES = {"typescript": (200, 500), "python": (100, 200)}
@@ -23,7 +23,7 @@ def run(options: Namespace) -> Iterator[Row]:
         with Bench(options) as bench:
             node = Node(bench)
             sides = [side_of(bench, language, node, responses) for responses in [1, *RESPONSES[language]]]
-            single, *results = alternate(*sides, warm_ups=1, rounds=3)
+            single, *results = alternate(*sides, warm_ups=1, trials=3)
 
         for responses, many, target in zip(RESPONSES[language], results, ["required", "goal"], strict=True):
             for figure in ["p50", "p99"]:
@@ -48,9 +48,9 @@ def side_of(bench: Bench, language: str, node: Node, responses: int) -> Side:
                 lines, _, rest = (rest + chunk).rpartition(b"\n")
                 delays.extend(now_ms - float(due) for due in DUE.findall(lines))
 
-        deadline = time.monotonic() + ROUND_SECONDS_MAX
+        deadline = time.monotonic() + TRIAL_SECONDS_MAX
         with urlopen(f"{node.url}/sse?match={name}:*") as stream:
-            worker.round(name, receive)
+            worker.trial(name, receive)
 
         expect(len(delays), count)
         percentiles = quantiles(delays, n=100, method="inclusive")

@@ -9,7 +9,7 @@ from bench import Bench, Figures, Row, Side, Worker, alternate, expect, value_of
 
 RATIO_MAX = 2
 
-# The size of a value, the concurrent publishes, and the messages of a round.
+# The size of a value, the concurrent publishes, and the messages of a trial.
 INPUTS = [(100, 100, 10_000), (100, 1000, 10_000), (60_000, 100, 300)]
 
 
@@ -36,7 +36,7 @@ def run(options: Namespace) -> Iterator[Row]:
 
 def reading(worker: Worker, size: int, count: int) -> Side:
     def side(name: str) -> Figures:
-        cpu, characters = worker.round(name)
+        cpu, characters = worker.trial(name)
         expect(characters, size * count)
         return {"cpu": cpu / count}
 

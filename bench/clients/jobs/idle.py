@@ -23,7 +23,7 @@ def run(options: Namespace) -> Iterator[Row]:
                 servers[0].add_stream(replicas=3, subjects=topics)
 
             wait_for_clusters(nodes, servers, topics)
-            ours, theirs = alternate(side_of(nodes), side_of(servers), warm_ups=1, rounds=3)
+            ours, theirs = alternate(side_of(nodes), side_of(servers), warm_ups=1, trials=3)
 
         peer = "NATS, one stream" if topics else "NATS, no stream"
         yield Row(f"node: three idle nodes with {topics:,} topics, µs a second", ours["cpu"], theirs["cpu"], peer)

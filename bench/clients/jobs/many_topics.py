@@ -7,7 +7,7 @@ from servers import Nats, Node, storing
 
 from bench import Bench, Row, Worker, alternate, value_of
 
-# The peer, the publishes of a round, the required ratio for 1,000 topics, and the goal.
+# The peer, the publishes of a trial, the required ratio for 1,000 topics, and the goal.
 PLANS = {"typescript": ("nats.js", 5000, 1, 0.5), "python": ("nats-py", 2000, 3, 1)}
 
 
@@ -29,7 +29,7 @@ def run(options: Namespace) -> Iterator[Row]:
 
 
 def most_connections(worker: Worker, node: Node) -> float:
-    """Samples the node's open connections in an extra round, since the sampling would disturb a timed one."""
+    """Samples the node's open connections in an extra trial, since the sampling would disturb a timed one."""
     samples = []
 
     def sample() -> None:
@@ -37,5 +37,5 @@ def most_connections(worker: Worker, node: Node) -> float:
             # One connection is that of this request.
             samples.append(node.metric("repl_http_connections") - 1)
 
-    worker.round("connections", sample)
+    worker.trial("connections", sample)
     return max(samples)

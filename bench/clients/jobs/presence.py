@@ -49,7 +49,7 @@ def compare(bench: Bench, members: int) -> list[Figures]:
     for n in range(members):
         join(f"user{n}")
     until(lambda: expect(len(node.client.get_members("room")), members))
-    return alternate(side_of(bench, node, "join", join), side_of(bench, node, "message", publish), warm_ups=1, rounds=3)
+    return alternate(side_of(bench, node, "join", join), side_of(bench, node, "message", publish), warm_ups=1, trials=3)
 
 
 def side_of(bench: Bench, node: Node, side: str, cause: Callable[[str], None]) -> Side:
@@ -63,7 +63,7 @@ def side_of(bench: Bench, node: Node, side: str, cause: Callable[[str], None]) -
                 time.sleep(INTERVAL_SECONDS)
                 cause(user)
 
-        cpu, seen = worker.round(name, cause_all)
+        cpu, seen = worker.trial(name, cause_all)
         expect(sorted(seen), sorted(users * WATCHERS))
         return {"cpu": cpu / EVENTS / WATCHERS}
 

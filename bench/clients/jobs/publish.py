@@ -7,7 +7,7 @@ from servers import Nats, Node, Redis, storing
 
 from bench import Bench, Row, Worker, alternate, value_of
 
-# The worker's mode, its description, the peer, and the publishes of a round.
+# The worker's mode, its description, the peer, and the publishes of a trial.
 MODES = [
     ("first", "a new client and its first publish", "redis-py", 10),
     ("blocking", "a blocking publish", "redis-py", 100),
@@ -28,5 +28,5 @@ def run(options: Namespace) -> Iterator[Row]:
                     storing(Worker(bench, "python", "publish", side=side, url=server.url, **settings), server, count)
                     for side, server in [(f"{mode}_repl", Node(bench)), (f"{mode}_peer", other)]
                 ]
-                ours, theirs = alternate(*sides, warm_ups=1, rounds=5)
+                ours, theirs = alternate(*sides, warm_ups=1, trials=5)
             yield Row(f"python: {description}, {size:,} B, µs", ours["cpu"], theirs["cpu"], peer)

@@ -41,7 +41,7 @@ def side_of(bench: Bench, language: str, side: str, server: Node | Redis, size: 
 
     def read(name: str) -> Figures:
         before = cpu_us(server.process)
-        cpu, characters = worker.round(name)
+        cpu, characters = worker.trial(name)
         expect(characters, size * count)
         return {"cpu": cpu / count, "page": (cpu_us(server.process) - before) / count * PAGE_SIZE}
 

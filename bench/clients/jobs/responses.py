@@ -18,7 +18,7 @@ def run(options: Namespace) -> Iterator[Row]:
             with Bench(options) as bench:
                 node = Node(bench)
                 sides = [side_of(bench, language, node, responses, tokens, side) for side in ["pipe", "loop"]]
-                ours, loop = alternate(*sides, warm_ups=1, rounds=3)
+                ours, loop = alternate(*sides, warm_ups=1, trials=3)
 
             name = f"{language}: {responses} responses, a token, µs"
             targets = {"required": 3, "goal": 1.5} if responses == 100 else {}

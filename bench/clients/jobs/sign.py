@@ -32,7 +32,7 @@ def side_of(bench: Bench, language: str, side: str, algorithm: str, keys: tuple[
     verifying_key = jwt.Key.load(keys[1].encode(), algorithm)
 
     def sign(name: str) -> Figures:
-        cpu, last_token = worker.round(name)
+        cpu, last_token = worker.trial(name)
         expect(jwt.decode(last_token, verifying_key, [algorithm])["sub"], f"{name}-{count - 1}")
         return {"cpu": cpu / count}
 

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 
 from nats import connect
 from repl_broker import AsyncClient
-from worker import Round, serve, settings
+from worker import Trial, serve, settings
 
 
 async def publish_in_bursts(publish: Callable[[int], Awaitable[object]]) -> None:
@@ -12,12 +12,12 @@ async def publish_in_bursts(publish: Callable[[int], Awaitable[object]]) -> None
         await asyncio.gather(*map(publish, range(settings.topics)))
 
 
-async def repl() -> Round:
+async def repl() -> Trial:
     client = AsyncClient(settings.url)
     return lambda _: publish_in_bursts(lambda n: client.publish(f"user:{n}", settings.value))
 
 
-async def nats() -> Round:
+async def nats() -> Trial:
     stream = (await connect(settings.url)).jetstream()
     return lambda _: publish_in_bursts(lambda n: stream.publish(f"user.{n}", json.dumps(settings.value).encode()))
 

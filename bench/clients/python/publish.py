@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 import nats
 from redis import Redis
 from repl_broker import AsyncClient, Client
-from worker import Round, serve, settings
+from worker import Trial, serve, settings
 
 
 def repeat(publish: Callable[[], object]) -> None:
@@ -17,7 +17,7 @@ async def repeat_async(publish: Callable[[], Awaitable[object]]) -> None:
         await publish()
 
 
-def first_repl() -> Round:
+def first_repl() -> Trial:
     def publish() -> None:
         with Client(settings.url) as client:
             client.publish("news", settings.value)
@@ -25,7 +25,7 @@ def first_repl() -> Round:
     return lambda _: repeat(publish)
 
 
-def first_peer() -> Round:
+def first_peer() -> Trial:
     def publish() -> None:
         with Redis.from_url(settings.url) as client:
             client.xadd("news", {"value": json.dumps(settings.value)})
@@ -33,22 +33,22 @@ def first_peer() -> Round:
     return lambda _: repeat(publish)
 
 
-def blocking_repl() -> Round:
+def blocking_repl() -> Trial:
     client = Client(settings.url)
     return lambda _: repeat(lambda: client.publish("news", settings.value))
 
 
-def blocking_peer() -> Round:
+def blocking_peer() -> Trial:
     client = Redis.from_url(settings.url)
     return lambda _: repeat(lambda: client.xadd("news", {"value": json.dumps(settings.value)}))
 
 
-async def async_repl() -> Round:
+async def async_repl() -> Trial:
     client = AsyncClient(settings.url)
     return lambda _: repeat_async(lambda: client.publish("news", settings.value))
 
 
-async def async_peer() -> Round:
+async def async_peer() -> Trial:
     stream = (await nats.connect(settings.url)).jetstream()
     return lambda _: repeat_async(lambda: stream.publish("user.news", json.dumps(settings.value).encode()))
 

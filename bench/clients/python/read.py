@@ -3,10 +3,10 @@ from itertools import islice
 from json import dumps, loads
 
 from repl_broker import Client, Message
-from worker import Round, serve, settings
+from worker import Trial, serve, settings
 
 
-def repl() -> Round:
+def repl() -> Trial:
     client = Client(settings.url)
 
     def read(_: str) -> int:
@@ -17,7 +17,7 @@ def repl() -> Round:
     return read
 
 
-def json() -> Round:
+def json() -> Trial:
     encoded = dumps(settings.value).encode()
     return lambda _: sum(len(loads(encoded)["text"]) for _ in range(settings.count))
 

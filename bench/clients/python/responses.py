@@ -3,7 +3,7 @@ import time
 from collections.abc import AsyncIterator
 
 from repl_broker import AsyncClient, NewMessage
-from worker import Round, serve, settings
+from worker import Trial, serve, settings
 
 client = AsyncClient(settings.url)
 
@@ -17,14 +17,14 @@ async def model(response: int) -> AsyncIterator[object]:
         yield {"id": "chat-1", "object": "chunk", "due": due, "choices": [{"index": 0, "delta": {"content": " word"}}]}
 
 
-def pipe() -> Round:
+def pipe() -> Trial:
     async def run(name: str) -> None:
         await asyncio.gather(*(client.pipe(f"{name}:{n}", model(n)) for n in range(settings.responses)))
 
     return run
 
 
-def loop() -> Round:
+def loop() -> Trial:
     waiting: list[tuple[str, object]] = []
 
     async def collect(topic: str, source: AsyncIterator[object]) -> None:

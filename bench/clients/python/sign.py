@@ -4,18 +4,18 @@ from collections.abc import Callable
 
 import jwt
 from repl_broker import sign_token
-from worker import Round, serve, settings
+from worker import Trial, serve, settings
 
 
-def round_of(sign: Callable[[str], str]) -> Round:
+def trial_of(sign: Callable[[str], str]) -> Trial:
     return lambda name: [sign(f"{name}-{n}") for n in range(settings.count)][-1]
 
 
-def repl() -> Round:
-    return round_of(lambda user: sign_token(settings.key, subject=user, subscribe="news", algorithm=settings.algorithm))
+def repl() -> Trial:
+    return trial_of(lambda user: sign_token(settings.key, subject=user, subscribe="news", algorithm=settings.algorithm))
 
 
-def library() -> Round:
+def library() -> Trial:
     key = jwt.Key.load(settings.key.encode(), settings.algorithm)
 
     def sign(user: str) -> str:
@@ -23,7 +23,7 @@ def library() -> Round:
         claims = {"sub": user, "iat": now, "exp": now + 3600, "jti": secrets.token_urlsafe(12)}
         return jwt.encode(claims | {"repl": {"subscribe": ["news"]}}, key, settings.algorithm)
 
-    return round_of(sign)
+    return trial_of(sign)
 
 
 serve(repl, library)

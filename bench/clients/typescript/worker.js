@@ -3,7 +3,7 @@ import {createRequire} from 'node:module'
 import {createInterface} from 'node:readline'
 import {pathToFileURL} from 'node:url'
 
-/** @typedef {(name: string) => Promise<unknown>} Round */
+/** @typedef {(name: string) => Promise<unknown>} Trial */
 
 export const settings = JSON.parse(process.argv[2])
 
@@ -25,13 +25,13 @@ export const repl = await importClient('@repl-broker/client')
 export const replServer = await importClient('@repl-broker/client/server')
 
 /**
- * Sets up the side that the settings name, and runs its rounds.
- * @param {Record<string, () => Promise<Round>>} sides
+ * Sets up the side that the settings name, and runs its trials.
+ * @param {Record<string, () => Promise<Trial>>} sides
  */
 export async function serve(sides) {
-  const round = await sides[settings.side]()
+  const trial = await sides[settings.side]()
   console.log('"ready"')
-  for await (const name of createInterface(process.stdin)) console.log(JSON.stringify((await round(name)) ?? null))
+  for await (const name of createInterface(process.stdin)) console.log(JSON.stringify((await trial(name)) ?? null))
   process.exit()
 }
 

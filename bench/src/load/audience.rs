@@ -38,9 +38,11 @@ impl Audience {
 
 impl Share {
     pub(crate) fn new(topic: usize, topics: usize, publishers: usize) -> Self {
-        let period = (1..topics).find(|turns| (turns * publishers).is_multiple_of(topics)).unwrap_or(topics);
-        let first_turn = |publisher| (0..period).find(|turn| (publisher + turn * publishers) % topics == topic);
-        let first = (0..publishers).map(|publisher| first_turn(publisher).map(|turn| turn as u64 + 1)).collect();
+        let period = (1..topics).find(|requests| (requests * publishers).is_multiple_of(topics)).unwrap_or(topics);
+        let first_request =
+            |publisher| (0..period).find(|request| (publisher + request * publishers) % topics == topic);
+        let first =
+            (0..publishers).map(|publisher| first_request(publisher).map(|request| request as u64 + 1)).collect();
         Self { first, period: period as u64 }
     }
 

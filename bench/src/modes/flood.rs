@@ -93,8 +93,8 @@ async fn measure(running: &RunningSystem, flood: Flood, has_tls: bool, connectio
     for number in 0..connections {
         let shared = Arc::clone(&shared);
         attackers.spawn(async move {
-            let (client, bytes, turns) = &*shared;
-            let _turn = turns.acquire().await?;
+            let (client, bytes, permits) = &*shared;
+            let _permit = permits.acquire().await?;
             attack(server, client, number, bytes).await
         });
     }

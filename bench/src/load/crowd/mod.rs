@@ -103,7 +103,7 @@ pub(crate) enum Route {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// Users come before the backend publishes, and take turns.
+    /// Users come before the backend publishes, a limited number at a time.
     Early,
     /// Users all come at once, and read their topics from the beginning.
     Late,
@@ -163,7 +163,7 @@ impl Crowd {
         runtime: &Handle,
     ) -> Result<()> {
         let client = self.route.client().with_browser_headers();
-        let turns = Arc::new(Semaphore::new(match arrival {
+        let permits = Arc::new(Semaphore::new(match arrival {
             Arrival::Early if self.behaviour.has_own_connections => CONNECTING_MAX,
             Arrival::Early => ARRIVING_MAX,
             Arrival::Late | Arrival::WithoutHistory => users.len(),
@@ -179,8 +179,8 @@ impl Crowd {
                     Arc::clone(&shared_links)
                 };
 
-                let turn = Arc::clone(&turns).acquire_owned().await?;
-                let user = User::new(Arc::clone(self), number, arrival, turn).run(links);
+                let permit = Arc::clone(&permits).acquire_owned().await?;
+                let user = User::new(Arc::clone(self), number, arrival, permit).run(links);
                 if self.behaviour.leavers.includes(number) {
                     self.leavers.lock().spawn_on(user, runtime);
                 } else {

@@ -40,7 +40,7 @@ pub(super) struct User {
     /// The number of consecutive attempts that brought no event.
     failures: u32,
     /// The user's permit to arrive, which is held until their first stream is live.
-    turn: Option<OwnedSemaphorePermit>,
+    arrival_permit: Option<OwnedSemaphorePermit>,
     /// The stream that was asked to move stays open until the next one has an event. It is no longer read, so no
     /// message may come twice.
     moving: Option<ResponseBody>,
@@ -78,7 +78,7 @@ enum End {
 }
 
 impl User {
-    pub(super) fn new(crowd: Arc<Crowd>, user: usize, arrival: Arrival, turn: OwnedSemaphorePermit) -> Self {
+    pub(super) fn new(crowd: Arc<Crowd>, user: usize, arrival: Arrival, arrival_permit: OwnedSemaphorePermit) -> Self {
         let Behaviour { protocol, credentials, event_sources, .. } = crowd.behaviour;
         crowd.tally().present += 1;
         crowd.tally().waiting += 1;
@@ -90,7 +90,7 @@ impl User {
             position: protocol.start(),
             nodes: Nodes::new(crowd.route.addresses().len()),
             failures: 0,
-            turn: Some(turn),
+            arrival_permit: Some(arrival_permit),
             moving: None,
             crowd,
         };
@@ -236,7 +236,7 @@ impl User {
             self.received().checker.record_corrupt();
         }
 
-        let has_been_live = self.turn.is_none();
+        let has_been_live = self.arrival_permit.is_none();
         if has_been_live {
             self.crowd.tally().delivery.record(payload.age_us());
         }
@@ -249,7 +249,7 @@ impl User {
     }
 
     fn record_live(&mut self, node: usize) {
-        let is_first_stream = self.turn.take().is_some();
+        let is_first_stream = self.arrival_permit.take().is_some();
         let mut tally = self.crowd.tally();
         tally.served += usize::from(is_first_stream);
 

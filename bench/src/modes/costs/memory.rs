@@ -15,7 +15,7 @@ const LINES: usize = 500;
 /// Measures the memory per stream after each topic has had a message, and the streams have read it. With `by_name`, the
 /// streams subscribe to one topic instead, which gets all of the messages.
 pub(super) async fn idle(node: &Node<'_>, topics: usize, streams: usize, by_name: bool) -> Result<Cost> {
-    // After the second round, the node has allocated all the memory that further rounds need.
+    // After the second message to each topic, the node has allocated all the memory that further messages need.
     for _ in 0..2 {
         node.send_all(messages(node, topics, |number| number).map(|(post, _)| post)).await?;
     }

@@ -37,11 +37,11 @@ const FLAGS: [&str; 7] = [
 /// Concurrent requests of the set-up.
 const CONCURRENCY: usize = 64;
 
-/// The CPU time is the median of this many rounds, so that a checkpoint in one of them doesn't count.
-const ROUNDS: u32 = 5;
+/// The CPU time is the median of this many trials, so that a checkpoint in one of them doesn't count.
+const TRIALS: u32 = 5;
 
 /// This limit keeps the total of all passes below a cluster's limit of 10,000 revocations.
-const OPERATIONS_PER_ROUND_MAX: u32 = 500;
+const OPERATIONS_PER_TRIAL_MAX: u32 = 500;
 
 /// A node is idle once it has used less than a tenth of a core for this long.
 const IDLE_FOR: Duration = Duration::from_millis(100);
@@ -155,21 +155,21 @@ impl<'a> Node<'a> {
             anyhow::Ok(count)
         };
         self.wait_until_idle().await?;
-        let mut rounds = Vec::new();
-        for _ in 0..ROUNDS {
+        let mut trials = Vec::new();
+        for _ in 0..TRIALS {
             let before = ThreadTimes::read(self.pid)?;
-            let count = repeat(duration / ROUNDS, OPERATIONS_PER_ROUND_MAX).await?;
-            rounds.push(ThreadTimes::read(self.pid)?.since(&before) / count);
+            let count = repeat(duration / TRIALS, OPERATIONS_PER_TRIAL_MAX).await?;
+            trials.push(ThreadTimes::read(self.pid)?.since(&before) / count);
         }
-        rounds.sort_unstable();
-        let median = rounds.get(rounds.len() / 2).context("there are rounds")?;
+        trials.sort_unstable();
+        let median = trials.get(trials.len() / 2).context("there are trials")?;
 
         let (post, mut connection) = (self.publish("elsewhere"), self.connect().await?);
         // Creates the topic.
         post.send(&mut connection).await?;
         let stopping = Arc::new(AtomicBool::new(false));
         let publisher = tokio::spawn(longest_latency_us(post, connection, Arc::clone(&stopping)));
-        let repeated = repeat(duration, ROUNDS * OPERATIONS_PER_ROUND_MAX).await;
+        let repeated = repeat(duration, TRIALS * OPERATIONS_PER_TRIAL_MAX).await;
         stopping.store(true, Ordering::Relaxed);
         repeated?;
         Ok(Cost::Time {

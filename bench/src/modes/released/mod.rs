@@ -58,7 +58,7 @@ struct Series {
     situation: Situation,
     comparisons: Vec<Comparison>,
     failures: Vec<anyhow::Error>,
-    longest_round: Duration,
+    longest_trial: Duration,
 }
 
 /// The part of a mode's JSON report that is read here.
@@ -97,13 +97,13 @@ pub(crate) fn run(options: &Options) -> Result<Report<Options, Comparison>> {
 
 /// Runs each situation once, and repeats those that may be worse while there is time.
 fn compare(options: &Options, situations: &[Situation], deadline: Instant) -> Result<Vec<Series>> {
-    // Other situations run between the rounds of each, so a busy minute of the machine is unlikely to affect them all.
+    // Other situations run between the trials of each, so a busy minute of the machine is unlikely to affect them all.
     let mut all_series: Vec<_> = situations.iter().copied().map(Series::new).collect();
-    for round in 0..RUNS_TO_CONFIRM {
+    for trial in 0..RUNS_TO_CONFIRM {
         for series in &mut all_series {
-            let has_time = Instant::now() + series.longest_round <= deadline;
-            if round == 0 || (series.is_suspected() && has_time) {
-                series.run_round(options, round)?;
+            let has_time = Instant::now() + series.longest_trial <= deadline;
+            if trial == 0 || (series.is_suspected() && has_time) {
+                series.run_trial(options, trial)?;
             }
         }
     }
@@ -112,7 +112,7 @@ fn compare(options: &Options, situations: &[Situation], deadline: Instant) -> Re
 
 impl Series {
     fn new(situation: Situation) -> Self {
-        Self { situation, comparisons: Vec::new(), failures: Vec::new(), longest_round: Duration::ZERO }
+        Self { situation, comparisons: Vec::new(), failures: Vec::new(), longest_trial: Duration::ZERO }
     }
 
     fn is_suspected(&self) -> bool {
@@ -120,16 +120,16 @@ impl Series {
     }
 
     /// Runs both programs, which take turns to go first.
-    fn run_round(&mut self, options: &Options, round: usize) -> Result<()> {
+    fn run_trial(&mut self, options: &Options, trial: usize) -> Result<()> {
         let began = Instant::now();
-        let order = if round.is_multiple_of(2) { [Side::Old, Side::New] } else { [Side::New, Side::Old] };
+        let order = if trial.is_multiple_of(2) { [Side::Old, Side::New] } else { [Side::New, Side::Old] };
         for side in order {
             self.run_once(options, side)?;
         }
 
-        self.longest_round = self.longest_round.max(began.elapsed());
+        self.longest_trial = self.longest_trial.max(began.elapsed());
         let seconds = began.elapsed().as_secs();
-        print_progress(format_args!("released: {}, round {}: {seconds} s", self.situation, round + 1));
+        print_progress(format_args!("released: {}, trial {}: {seconds} s", self.situation, trial + 1));
         Ok(())
     }
 

@@ -43,7 +43,7 @@ impl Party {
         self.users.len()
     }
 
-    /// Starts the users in turns, so that they don't overload the node.
+    /// Starts a limited number of users at a time, so that they don't overload the node.
     pub(super) async fn arrive_early(&self) -> Result<()> {
         self.crowd.arrive(self.users.clone(), Arrival::Early, &self.threads).await
     }

@@ -40,7 +40,7 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
     let failover = table(
         &results.failover,
         &["Leaders killed"],
-        |row| vec![count(row.rounds)],
+        |row| vec![count(row.kills)],
         &[("Median ms", |row| Some(ms(row.downtime.p50_us))), ("Longest ms", |row| Some(ms(row.downtime.max_us)))],
     );
     vec![

@@ -47,8 +47,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value = "3", value_parser = parse::count)]
     pub(crate) repeat: usize,
     /// Number of leaders to kill.
-    #[arg(long, value_name = "N", default_value = "10", value_parser = parse::count)]
-    pub(crate) rounds: usize,
+    #[arg(long = "rounds", value_name = "N", default_value = "10", value_parser = parse::count)]
+    pub(crate) kills: usize,
     /// Divide the numbers of clients, topics and messages by N, for a quick test.
     #[arg(long = "scale-down", value_name = "N", default_value = "1", value_parser = parse::count)]
     pub(crate) scale_divisor: usize,

@@ -215,7 +215,7 @@ impl Plan<'_> {
 
     async fn failover(&mut self) -> Runs<failover::Options, failover::Measurement> {
         let SystemsUnderTest { systems, setup } = self.options.selected(&[Repl3]);
-        let workload = failover::Options { setup, rounds: self.options.rounds, value_bytes: self.value_bytes };
+        let workload = failover::Options { setup, kills: self.options.kills, value_bytes: self.value_bytes };
         self.runner.measure(usize::from(!systems.is_empty()), async || failover::run(&workload).await).await
     }
 }
