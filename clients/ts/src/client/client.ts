@@ -1,8 +1,7 @@
-import {toJson} from '../basics/json.js'
 import {checkOptions} from '../basics/known-options.js'
 import type {Acknowledgement, Message} from '../protocol/message.js'
 import type {UserStatus} from '../protocol/presence-snapshot.js'
-import {check} from '../protocol/schema.js'
+import {withoutHiddenFields} from '../protocol/hidden-fields.js'
 import {
   schemaOf,
   type InputOf,
@@ -104,6 +103,7 @@ export interface Client<Map extends TopicMap = TopicMap> {
   request(request: Request): Promise<ApiResponse>
   /**
    * Returns `value` if the topic's schema accepts it as readers will get it: a `Date`, for example, becomes a string.
+   * If the schema strips fields, returns the JSON data that a publish would send, which lacks them.
    *
    * @throws {InvalidValueError} The schema rejects the value.
    */
@@ -169,10 +169,8 @@ export function assembleClient({topics}: ClientOptions, context: Context, transp
     publish: async (topic, value, options) => publish(topic, value, options),
     request: subscriptionContext.request,
     check(topic, value) {
-      // The value is sent unchanged. A schema that transforms values does so when they are read.
       const schema = schemaOf(topics, topic)
-      if (schema) check(schema, topic, JSON.parse(toJson(value ?? null)))
-      return value
+      return schema ? (withoutHiddenFields(schema, topic, value) as typeof value) : value
     },
     close() {
       context.closing.abort()
