@@ -100,6 +100,25 @@ export function withoutException(values: Values, first: Members, part: unknown):
   return hasException ? {...(part as object), error: WRITER_FAILED} : part
 }
 
+/**
+ * Removes what an SDK adds of its exchange with the provider: the response's headers, which may have cookies and name
+ * the account, and the request with its prompts. It goes by a value's shape, since a generator may wrap the stream.
+ */
+export function withoutHttpDetails(value: unknown): unknown {
+  const part = Object(value) as Record<string, unknown>
+  const {type, request, response, warnings, sdkHttpResponse, automaticFunctionCallingHistory} = part
+
+  // Google's SDK.
+  if (sdkHttpResponse || automaticFunctionCallingHistory) {
+    return {...part, sdkHttpResponse: undefined, automaticFunctionCallingHistory: undefined}
+  }
+
+  // The AI SDK. The stream of `streamObject` has the response in its `finish`.
+  if (type === 'start-step' && request && warnings) return {...part, request: {}}
+  const hasResponse = (type === 'finish-step' || type === 'finish') && 'modelId' in Object(response)
+  return hasResponse ? {...part, response: {...(response as object), headers: undefined, body: undefined}} : value
+}
+
 /** If an SDK has thrown what its provider has reported, returns the error that the plain response would have caused. */
 export function failureReportedBy(thrown: unknown): ReplError | undefined {
   const members = Object(thrown) as {status?: unknown; error?: unknown}

@@ -90,7 +90,7 @@ function fromValues(values: sdk.Values): Source {
       // OpenAI's SDK yields the `error` event of the Responses API, and doesn't throw.
       if (controller && last.type === 'error') throw failure(last.message ?? value)
       const type = typeof last.type === 'string' && sdk.dropsNames(values, first) ? last.type : undefined
-      const stored = sdk.withoutHelpers(sdk.withoutException(values, first, value))
+      const stored = sdk.withoutHttpDetails(sdk.withoutHelpers(sdk.withoutException(values, first, value)))
       yield* progress.follow({value: stored, type}, last)
     }
 
