@@ -1,4 +1,4 @@
-//! HTTP/2 connections without a token that try to make a node hold memory. They never read.
+//! Connections without a token that try to make a node hold memory. They never read, and all but one kind use HTTP/2.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -39,6 +39,9 @@ const NEWEST_IN_TABLE: u8 = 0xbe;
 /// A request with this header waits for the node's `--auth-url`.
 const SESSION: (&str, &str) = ("cookie", "session=1");
 
+/// The topic that guests may read.
+pub(crate) const PUBLIC_TOPIC: &str = "missed:0";
+
 /// What each connection sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flood {
@@ -60,10 +63,14 @@ pub(crate) enum Flood {
     UnfinishedHeaders,
     /// Entries in the table for header compression that each keep a read buffer alive.
     HeaderTable,
+    /// Requests for the history of a public topic.
+    History,
+    /// One such request, over HTTP/1.1.
+    HistoryOverHttp1,
 }
 
 impl Flood {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Rejected,
         Self::Trailers,
         Self::Manual,
@@ -73,6 +80,8 @@ impl Flood {
         Self::SplitBodies,
         Self::UnfinishedHeaders,
         Self::HeaderTable,
+        Self::History,
+        Self::HistoryOverHttp1,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -86,7 +95,13 @@ impl Flood {
             Self::SplitBodies => "split bodies",
             Self::UnfinishedHeaders => "unfinished headers",
             Self::HeaderTable => "header table",
+            Self::History => "history",
+            Self::HistoryOverHttp1 => "history over HTTP/1.1",
         }
+    }
+
+    pub(crate) fn reads_history(self) -> bool {
+        matches!(self, Self::History | Self::HistoryOverHttp1)
     }
 
     /// All bytes of one connection.
@@ -100,6 +115,7 @@ impl Flood {
             |count, block: &[u8], flags| streams(count).flat_map(|id| headers(id, block, flags)).collect::<Vec<_>>();
         let publish = |more: &[_]| request("POST", "/topics/t", more);
         let large_file = request("GET", "/docs/search.json", &[]);
+        let history = format!("/topics/{PUBLIC_TOPIC}/messages?limit=1000");
         let tiny_fields = [field(ADD_TO_TABLE, "a", ""), vec![NEWEST_IN_TABLE; 1_900]].concat();
 
         match self {
@@ -140,6 +156,8 @@ impl Flood {
                     out.extend(frame(UNKNOWN, 0, 0, &[0; FRAME_BYTES_MAX / 2]));
                 }
             }
+            Self::History => out.extend(each(REQUESTS, &request("GET", &history, &[]), END_STREAM)),
+            Self::HistoryOverHttp1 => return format!("GET {history} HTTP/1.1\r\nHost: localhost\r\n\r\n").into(),
         }
         out
     }

@@ -1,4 +1,4 @@
-//! `flood`: how much memory HTTP/2 connections without a token can make a node hold, and whether publishes go on.
+//! `flood`: how much memory connections without a token can make a node hold, and whether publishes go on.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::measure_each;
-use crate::load::flood::{Flood, attack};
+use crate::load::flood::{Flood, PUBLIC_TOPIC, attack};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::subscribers::ensure_descriptors;
@@ -24,9 +24,14 @@ use crate::report::{Report, Row, ms, number};
 use crate::systems::{RunningSystem, Selection, Setup, System};
 use crate::wire::{Client, SubscribeEndpoint, Transport};
 
-/// What the manual allows for each connection, and for the node's pool.
+/// What the manual allows for each connection, for the node's pool, and for unread responses.
 const CONNECTION_KIB: u64 = 300;
 const POOL_KIB: u64 = 128 * 1024;
+const UNREAD_KIB: u64 = 128 * 1024;
+
+/// The public topic has one full page.
+const PUBLIC_MESSAGES: usize = 1_000;
+const PUBLIC_VALUE_BYTES: usize = 1_000;
 
 const CONCURRENT_OPENS: usize = 64;
 const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -66,6 +71,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     // This application never responds, so requests with a session wait.
     let application = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     under_test.setup.flags.push(format!("--auth-url=http://{}/", application.local_addr()?));
+    under_test.setup.flags.push(format!("--anonymous-subscribe={PUBLIC_TOPIC}"));
     under_test.setup.clients.tokens = true;
 
     for transport in [Transport::Http1, Transport::Tls] {
@@ -83,6 +89,12 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 async fn measure(running: &RunningSystem, flood: Flood, has_tls: bool, connections: usize) -> Result<Measurement> {
     let SubscribeEndpoint::Sse { servers, .. } = running.subscribe_endpoint()? else { unreachable!("repl speaks SSE") };
     let server = *servers.first().context("no server")?;
+    if flood.reads_history() {
+        let (public_topic, _) = running.topic_with_history(PUBLIC_MESSAGES).await?;
+        let load = Load::new(public_topic, 8, PUBLIC_VALUE_BYTES, Pace::ClosedLoop);
+        Publishers::complete(Load { requests: 0..PUBLIC_MESSAGES, ..load }).await?;
+    }
+
     let publishers = Publishers::start(Load::new(running.publish_endpoint.clone(), 8, 100, Pace::Rate(100.0)))?;
     publishers.measure(true);
     let before = running.memory()?.rss_kib;
@@ -99,7 +111,8 @@ async fn measure(running: &RunningSystem, flood: Flood, has_tls: bool, connectio
         });
     }
 
-    let memory_kib_cap = connections as u64 * CONNECTION_KIB + POOL_KIB;
+    let unread_kib = if flood.reads_history() { UNREAD_KIB } else { 0 };
+    let memory_kib_cap = connections as u64 * CONNECTION_KIB + POOL_KIB + unread_kib;
     let mut memory_kib = 0;
     let mut sockets = Vec::new();
     let mut last_sent = Instant::now();
