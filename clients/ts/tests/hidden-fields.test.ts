@@ -18,19 +18,29 @@ const hash = 'private'
 const user = z.object({name: z.string()})
 const renamed = z.object({user_name: z.string()}).transform((row) => ({name: row.user_name}))
 const combined = z.object({a: z.string(), b: z.string().optional()}).transform(({a, b}) => ({both: `${a} ${b}`}))
-const dropping = z.object({id: z.string().default(() => crypto.randomUUID()), hash: z.string().optional()})
+const withRandomId = z.object({id: z.string().default(() => crypto.randomUUID())})
+const expiring = z
+  .object({id: z.string(), until: z.number().optional()})
+  .transform(({id, until = Infinity}) => (until < Date.now() ? {id, expired: true} : {id}))
 
 const sent = (schema: Schema, value: unknown): unknown =>
   createClient({url: 'http://127.0.0.1:9', topics: {a: schema}}).check('a', value)
 
-describe('a publisher sends only what the result depends on', () => {
+describe('a publisher sends only what the schema declares', () => {
   test.for<[string, Schema, unknown, unknown]>([
     ['an object', user, {name: 'Ada', hash}, {name: 'Ada'}],
     ['nesting', z.record(z.string(), z.array(user)), {a: [{name: 'Ada', hash}]}, {a: [{name: 'Ada'}]}],
     ['a renamed key', renamed, {user_name: 'Ada', hash}, {user_name: 'Ada'}],
     ['a key that a transform reuses', renamed, {user_name: 'Ada', name: hash}, {user_name: 'Ada'}],
     ['combined keys', combined, {a: 'A', b: 'B', hash}, {a: 'A', b: 'B'}],
-    ['a dropped key and a random default', dropping.transform(({id}) => ({id})), {hash}, {}],
+    ['a random default', withRandomId, {hash}, {}],
+    ['a key that matters only later', expiring, {id: 'a', until: 9e12, hash}, {id: 'a', until: 9e12}],
+    [
+      'a union and a transform',
+      z.union([z.object({open: z.literal(true), hash: z.string()}), renamed]),
+      {user_name: 'Ada', hash},
+      {user_name: 'Ada'},
+    ],
     ['a time as default', user.extend({at: z.number().default(Date.now)}), {name: 'Ada', hash}, {name: 'Ada'}],
     ['a coercion', z.object({n: z.coerce.number()}), {n: '1', hash}, {n: '1'}],
     ['a Date', z.object({at: z.number()}).transform(({at}) => new Date(at)), {at: 1, hash}, {at: 1}],

@@ -6,7 +6,7 @@ import {isPlainData} from '../basics/plain-data.js'
 import {flatten, isObject, isSameResult, jsonForm, type Output} from './schema-output.js'
 import {check, type Schema} from './schema.js'
 
-/** Any value may take this many trials, each of which validates it twice. */
+/** Any value may take this many trials, each of which validates it up to three times. */
 const TRIALS_MIN = 16
 /** A small value may take more trials, until they have covered this much JSON. */
 const TRIAL_CHARS_MAX = 1_000_000
@@ -21,8 +21,8 @@ interface Field {
 }
 
 /**
- * Validates a value as readers will get it. Returns it, or a copy without the fields that the schema's result doesn't
- * depend on.
+ * Validates a value as readers will get it. Returns it, or a copy without the fields that the schema strips. A field
+ * that the schema declares stays even if a transform drops it, since a reader's result may depend on it at another time.
  *
  * @throws {InvalidValueError} The schema rejects the value.
  */
@@ -35,8 +35,8 @@ export function withoutHiddenFields(schema: Schema, topic: string, value: unknow
   if (fields.length === 0) return value
 
   // Most schemas only strip, which is cheap to confirm. Lengths are compared since a schema may reorder keys.
-  if (isPlainData(result)) {
-    const stripped = jsonWithout(data, fields)
+  if (isPlainData(result) && areUndeclared(schema, data, fields)) {
+    const stripped = jsonWith(data, fields, () => undefined)
     const expected = JSON.stringify(result)
     const trial = stripped.length === expected.length ? tryParsing(schema, JSON.parse(stripped)) : undefined
     if (trial && isPlainData(trial.value) && JSON.stringify(trial.value) === expected) return JSON.parse(stripped)
@@ -68,15 +68,11 @@ export function withoutHiddenFields(schema: Schema, topic: string, value: unknow
     hasRemoved = true
   }
 
-  // A field that was read may still be dropped, by a transform or because a union's other branch has read it. Only
-  // comparing results shows that. A wrong yes would change what readers get, so an opaque output keeps such fields.
+  // A field that was read may still be stripped, if only another branch of a union declares it. A wrong yes would change
+  // what readers get, so an opaque output keeps such fields.
   const read = before.isOpaque ? [] : fields.filter((field, n) => reads.has(n) && !field.isConverted)
-  if (read.length > 0) {
-    // A renamed field needs no trial, and might pass one by chance, if its default is the current time.
-    const moved = movedValues(flatten(data), before)
-    const doubtful = read.filter((field) => !moved.has(field.value))
-    removeInGroups(doubtful, tryRemoving, Math.max(TRIALS_MIN, TRIAL_CHARS_MAX / json.length))
-  }
+  const tryStripping = (group: Field[]): boolean => areUndeclared(schema, data, group) && tryRemoving(group)
+  removeInGroups(read, tryStripping, Math.max(TRIALS_MIN, TRIAL_CHARS_MAX / json.length))
 
   return hasRemoved ? JSON.parse(JSON.stringify(data)) : value
 }
@@ -120,10 +116,18 @@ function watch(fields: Field[]): {reads: Set<number>; isParentRead: (index: numb
   return {reads, isParentRead: (n) => isRead(fields[n] as Field)}
 }
 
-function jsonWithout(data: unknown, fields: Field[]): string {
-  for (const {parent, key} of fields) parent[key] = undefined
+/** Whether the schema accepts values of the wrong type in these fields. */
+function areUndeclared(schema: Schema, data: unknown, fields: Field[]): boolean {
+  const json = jsonWith(data, fields, (value) => (Array.isArray(value) ? {} : [{}]))
+  return tryParsing(schema, JSON.parse(json)) !== undefined
+}
+
+/** Serializes `data` with other values in some of its fields. `undefined` leaves a field out. */
+function jsonWith(data: unknown, fields: Field[], replace: (value: unknown) => unknown): string {
+  const before = fields.map(({parent, key}) => parent[key])
+  for (const {parent, key, value} of fields) parent[key] = replace(value)
   const json = JSON.stringify(data)
-  for (const {parent, key, value} of fields) parent[key] = value
+  for (const [n, {parent, key}] of fields.entries()) parent[key] = before[n]
   return json
 }
 
@@ -143,17 +147,6 @@ function tryParsing(schema: Schema, input: unknown): {value: unknown} | undefine
     // A transform has missed a field.
   }
   return undefined
-}
-
-/** Returns the values that the output has in other places than the input. Booleans would match by chance. */
-function movedValues(input: Output, output: Output): Set<unknown> {
-  const moved = new Set<unknown>()
-  for (const [path, leaf] of output.leaves) {
-    if (leaf === input.leaves.get(path) || typeof leaf === 'boolean') continue
-    moved.add(leaf)
-    if (typeof leaf === 'string' && leaf.endsWith('Z')) moved.add(Date.parse(leaf))
-  }
-  return moved
 }
 
 /** Tries all fields at once, then those of each name, so that a list's length adds no trials, and then single ones. */
