@@ -23,8 +23,8 @@ use crate::support::cluster::{Client, Cluster, hub, with_timeout};
 use crate::support::repository::root;
 
 const RELEASED: [&str; 11] = [
-    "b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2", "a54dd2e7", "f8877eae",
-    "0e579ac3",
+    "b5a8546", "64f7c26", "a622645", "0f0bc1d5", "b8a3ba02", "eeb29e85", "a7eee100", "8a4598d2", "a54dd2e7",
+    "f8877eae", "0e579ac3",
 ];
 
 fn file(commit: &str, name: &str) -> PathBuf {
