@@ -120,6 +120,12 @@ pub(super) async fn check_delay(client: &mut WorkloadClient, postgres: &Postgres
 
     postgres.query(&(insert_rows_sql(LATEST_TOPIC, 1, CHANGES as u64) + &unrelated)).await;
     client.context.recorder.cover(CoveragePoint::RowBehindRetentionOfOne);
+
+    // A bulk statement may have come just before. Its rows wait for the receiver by design, which must not count.
+    let bulk_ahead = format!("select id from repl_outbox where topic = '{BULK_TOPIC}' and id < ({waiting}) limit 1");
+    wait_until("earlier bulk rows are published", async || postgres.query(&bulk_ahead).await.is_empty().then_some(()))
+        .await;
+
     for _ in 0..LATE_AFTER_PAUSES {
         sleep(PAUSE).await;
         let publish = Request::post(&format!("/topics/{UNRELATED_TOPIC}"), &json!({ "value": 0 }));
