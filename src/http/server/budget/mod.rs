@@ -24,7 +24,7 @@ mod unread;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
@@ -65,6 +65,8 @@ pub(super) struct Budget {
     connection: ConnectionId,
     client: SocketAddr,
     state: Mutex<State>,
+    /// Whether a response was cut since the connection last read a large one.
+    was_cut: AtomicBool,
     /// The requests that wait for room for their responses.
     reservation_queue: tokio::sync::Mutex<()>,
 }
@@ -115,6 +117,7 @@ impl Budget {
             connection: pool.next_connection.fetch_add(1, Ordering::Relaxed),
             client,
             state: Mutex::default(),
+            was_cut: AtomicBool::new(false),
             reservation_queue: tokio::sync::Mutex::default(),
         })
     }

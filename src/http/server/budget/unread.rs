@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::Budget;
-use super::ledger::{CHUNK_BYTES, Entry, EntryId, Ledger, NoRoom, Scope};
+use super::ledger::{CHUNK_BYTES, Entry, EntryId, Ledger, NoRoom, PROOF_OF_READING_BYTES, Scope};
 use crate::http::limits::HTTP2_TASK_BYTES;
 use crate::log_throttle::LogThrottle;
 
@@ -60,6 +61,7 @@ struct Hold {
 /// A body that lies in the ledger.
 struct HeldBody {
     hold: Hold,
+    total_bytes: usize,
     remaining_bytes: usize,
 }
 
@@ -94,11 +96,12 @@ impl Budget {
     /// Counts a body of known length until it is dropped. The returned body fails once it is cut.
     pub(in crate::http::server) async fn hold(self: &Arc<Self>, body: Body) -> (Body, CutSignal) {
         let unsent = body.collect().await.expect("a body of known length is in memory").to_bytes();
-        let remaining_bytes = unsent.len();
+        let total_bytes = unsent.len();
 
-        let (entry, cut) = self.entry(HTTP2_TASK_BYTES + remaining_bytes, unsent);
+        let (entry, cut) = self.entry(HTTP2_TASK_BYTES + total_bytes, unsent);
         let id = self.pool.unread.update(|ledger| ledger.add_response(entry, Instant::now()));
-        (Body::new(HeldBody { hold: Hold { budget: Arc::clone(self), id }, remaining_bytes }), cut)
+        let hold = Hold { budget: Arc::clone(self), id };
+        (Body::new(HeldBody { hold, total_bytes, remaining_bytes: total_bytes }), cut)
     }
 
     pub(in crate::http::server) fn response_room(self: &Arc<Self>) -> ResponseRoom {
@@ -152,7 +155,14 @@ impl Budget {
 
     fn entry(&self, bytes: usize, unsent: Bytes) -> (Entry, CutSignal) {
         let (sender, cut) = oneshot::channel();
-        let entry = Entry { connection: self.connection, client: self.client, bytes, unsent, _cut_signal: sender };
+        let entry = Entry {
+            connection: self.connection,
+            client: self.client,
+            bytes,
+            follows_cut: self.was_cut.load(Ordering::Relaxed),
+            unsent,
+            _cut_signal: sender,
+        };
         (entry, cut)
     }
 }
@@ -195,8 +205,9 @@ impl Drop for Hold {
     fn drop(&mut self) {
         let unread = &self.budget.pool.unread;
         let entry = unread.ledger.lock().remove(self.id);
-        if entry.is_some() {
-            unread.freed.notify_waiters();
+        match entry {
+            Some(_) => unread.freed.notify_waiters(),
+            None => self.budget.was_cut.store(true, Ordering::Relaxed),
         }
     }
 }
@@ -212,6 +223,9 @@ impl http_body::Body for HeldBody {
         let chunk = self.hold.budget.pool.unread.ledger.lock().next_chunk(self.hold.id, Instant::now());
         let Some(chunk) = chunk else { return Poll::Ready(Some(Err(io::Error::other("the response was cut")))) };
         self.remaining_bytes -= chunk.len();
+        if self.remaining_bytes == 0 && self.total_bytes >= PROOF_OF_READING_BYTES {
+            self.hold.budget.was_cut.store(false, Ordering::Relaxed);
+        }
 
         // A slice in the buffer of a full socket would keep the whole body in memory.
         Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(&chunk)))))

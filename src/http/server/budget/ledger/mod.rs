@@ -9,7 +9,8 @@
 //! Too little of it cuts slow readers, and too much lets a flood delay everyone's pages.
 //!
 //! The responses of one connection wait for each other, so each may pause although their client reads. At the node's bound,
-//! a connection that reads therefore gets a grace period.
+//! a connection that reads therefore gets a grace period. A new one has had no time to show that, so the responses of
+//! connections that have already left one unread go before its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 pub(in crate::http::server) const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Taking fewer bytes doesn't prove that a client reads, since the kernel's buffers may hold them all.
-const PROOF_OF_READING_BYTES: usize = 512 * 1024;
+pub(super) const PROOF_OF_READING_BYTES: usize = 512 * 1024;
 
 /// How many connections at their bound fill the node's.
 const CONNECTIONS_PER_NODE: usize = 4;
@@ -63,6 +64,8 @@ pub(super) struct Entry {
     pub(super) connection: ConnectionId,
     pub(super) client: SocketAddr,
     pub(super) bytes: usize,
+    /// Whether a response of the connection was cut since it last read a large one.
+    pub(super) follows_cut: bool,
     /// The part of the body that hasn't left yet. It lies here, so that a cut frees it without the client's help.
     pub(super) unsent: Bytes,
     /// Dropping it tells the response's task of the cut.
@@ -89,7 +92,7 @@ struct Listed {
     entry: Entry,
     /// When its client last took a chunk.
     unread_since: Instant,
-    /// The same, plus any grace period.
+    /// The same, corrected by what its connection has shown.
     unread_in_node_since: Instant,
     has_begun: bool,
 }
@@ -151,7 +154,7 @@ impl Ledger {
 
     /// Adds the reservation for which [`Self::make_room`] has just succeeded.
     pub(super) fn add_reservation(&mut self, entry: Entry, now: Instant) -> EntryId {
-        self.add(entry, now + BUILD_TIME)
+        self.add(Entry { follows_cut: false, ..entry }, now + BUILD_TIME)
     }
 
     /// Adds a response, and cuts others until both bounds hold.
@@ -212,7 +215,11 @@ impl Ledger {
         let id = self.last_id;
 
         let connection = self.connections.entry(entry.connection).or_default();
-        let unread_in_node_since = unread_since + connection.grace();
+        let unread_in_node_since = if entry.follows_cut && connection.grace().is_zero() {
+            unread_since - PATIENCE_MAX
+        } else {
+            unread_since + connection.grace()
+        };
         connection.account.add_entry(id, unread_since, entry.bytes);
         self.node.add_entry(id, unread_in_node_since, entry.bytes);
         self.entries.insert(id, Listed { entry, unread_since, unread_in_node_since, has_begun: false });

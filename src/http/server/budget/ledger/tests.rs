@@ -12,7 +12,14 @@ fn ledger() -> Ledger {
 
 fn page(connection: ConnectionId) -> Entry {
     let client = ([127, 0, 0, 1], 1).into();
-    Entry { connection, client, bytes: MIB, unsent: vec![0; MIB].into(), _cut_signal: oneshot::channel().0 }
+    Entry {
+        connection,
+        client,
+        bytes: MIB,
+        follows_cut: false,
+        unsent: vec![0; MIB].into(),
+        _cut_signal: oneshot::channel().0,
+    }
 }
 
 fn read(ledger: &mut Ledger, id: EntryId, bytes: usize, now: Instant) {
@@ -64,6 +71,18 @@ fn the_responses_of_a_connection_that_reads_outlast_the_newer_ones_of_a_flood() 
         ledger.add_response(page(connection), start + 500 * MS);
     }
     assert_eq!(kept(&ledger)[..2], [reading, behind_it]);
+}
+
+#[test]
+fn the_response_of_a_new_connection_outlasts_those_of_connections_that_were_cut() {
+    let mut ledger = ledger();
+    let start = Instant::now();
+    let new = ledger.add_response(page(0), start);
+
+    for connection in 1..100 {
+        ledger.add_response(Entry { follows_cut: true, ..page(connection) }, start + 500 * MS);
+    }
+    assert_eq!(kept(&ledger)[0], new);
 }
 
 #[test]
