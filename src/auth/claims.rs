@@ -176,6 +176,7 @@ impl Claims {
             key: None,
             inbox_right_index,
             has_template_rights: false,
+            unusable_claim: None,
             is_backend,
             guest_publish_count: 0,
         })

@@ -26,6 +26,9 @@ pub(crate) struct Credential {
     pub(super) inbox_right_index: Option<usize>,
     /// Whether the rights come from the node's [templates](super::UserTemplates) instead of the token.
     pub(super) has_template_rights: bool,
+    /// Why a template has yielded no pattern, if a claim has a value that no topic name can contain.
+    #[serde(skip)]
+    pub(crate) unusable_claim: Option<Box<str>>,
     /// Whether this is a verified token with `service` or `admin`. Guests, sessions and tickets never are.
     pub(super) is_backend: bool,
     /// How many patterns at the end of `rights.publish` the holder has only because guests have them.

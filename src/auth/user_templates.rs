@@ -53,6 +53,18 @@ pub(crate) enum OmissionReason {
     Pattern(#[from] PatternError),
 }
 
+impl OmissionReason {
+    /// Whether the token has the claim, but with a value that can't be part of a topic's name. Unlike a missing claim,
+    /// that is rarely intended.
+    pub(super) fn is_unusable_value(&self) -> bool {
+        match self {
+            Self::Claim(_, error) | Self::Item(_, error) => !matches!(error, ValueError::Missing),
+            Self::SeveralLists | Self::Pattern(_) => true,
+            Self::OwnRights | Self::NoUser | Self::EmptyList(_) => false,
+        }
+    }
+}
+
 /// Why a value can't replace a placeholder. The message completes a sentence about the value.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum ValueError {

@@ -271,6 +271,8 @@ impl TokenVerifier {
             Some(user) => {
                 let Expansion { subscribe, publish, omissions } = self.rules.user_templates.expand(user, &raw)?;
                 credential.add_template_rights(subscribe, publish);
+                let unusable = omissions.iter().find(|omission| omission.reason.is_unusable_value());
+                credential.unusable_claim = unusable.map(|omission| omission.reason.to_string().into());
                 omissions
             }
         };

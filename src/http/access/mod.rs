@@ -181,7 +181,7 @@ impl Caller {
         };
         match self {
             Self::Authenticated(known) if !allows(known) && !known.rights.may_see(topic) => {
-                Err(Problem::topic_not_permitted())
+                Err(explain_unusable_claim(Problem::topic_not_permitted(), known))
             }
             _ => self.require(allows, "This isn't allowed for this topic"),
         }
@@ -384,11 +384,20 @@ impl Caller {
                 format!("{denial_text} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
             Self::UnusableCookies(_, problem) => Problem::clone(problem),
-            Self::Authenticated(_) => {
-                Problem::new(ErrorCode::Forbidden, format!("{denial_text} with this token. Get one that allows it."))
+            Self::Authenticated(credential) => {
+                let detail = format!("{denial_text} with this token. Get one that allows it.");
+                explain_unusable_claim(Problem::new(ErrorCode::Forbidden, detail), credential)
             }
         }
     }
+}
+
+/// Adds to a denial why the node's templates have given the holder less than they give other users, if they have.
+fn explain_unusable_claim(problem: Problem, credential: &Credential) -> Problem {
+    let Some(reason) = &credential.unusable_claim else { return problem };
+    problem.with_sentence(&format!(
+        "A template of `--user-subscribe` or `--user-publish` has given it no permission, because {reason}."
+    ))
 }
 
 /// Turns a temporary authentication failure of a stream into a "reconnect later" response, because an `EventSource`

@@ -90,6 +90,12 @@ impl Problem {
         self
     }
 
+    /// Appends a sentence to the detail.
+    pub(super) fn with_sentence(mut self, sentence: &str) -> Self {
+        self.detail = format!("{} {sentence}", self.detail);
+        self
+    }
+
     /// Says which line of a batch has the problem, counted from 1.
     pub(crate) fn at_line(mut self, line: usize) -> Self {
         self.detail = format!("Line {line}: {}", self.detail);

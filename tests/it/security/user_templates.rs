@@ -49,6 +49,14 @@ async fn a_user_from_an_identity_provider_has_quotas_and_tickets_and_can_be_revo
     ada.get(url, "/topics").await.expect(401);
     Client::new().get(url, &poll).await.expect(401);
 
+    let with_colon = client_with(json!({ "sub": "sso:eve" }));
+    for (path, status) in [("/sse?topic=user:sso:eve&wait=0s", 403), ("/topics/user:sso:eve/messages", 404)] {
+        let denial = with_colon.get(url, path).await.expect(status).text;
+        assert!(denial.contains("because `sub` contains `:`"), "{denial}");
+    }
+    let without_organisation = client_with(json!({ "sub": "eve" })).get(url, "/sse?topic=org:a:news&wait=0s").await;
+    assert!(!without_organisation.expect(403).text.contains("template"));
+
     let in_too_many = client_with(json!({ "sub": "bob", "o": { "id": (0..512).collect::<Vec<_>>() } }));
     assert!(in_too_many.get(url, "/topics").await.expect(401).text.contains("more than 1024 patterns"));
 }
