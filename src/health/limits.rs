@@ -38,8 +38,9 @@ impl Finding {
     }
 
     pub(crate) fn topic_limit(count: u64, max: u64) -> Option<Self> {
+        let what = "topics. New ones are refused to users from 90 % of the limit, and to backends at the limit";
         let advice = "Raise `--max-topics` on all nodes if they have the memory, or let idle topics expire.";
-        Self::near_limit(FindingCode::TopicLimit, count, max, "topics. At the limit, new ones are refused", advice)
+        Self::near_limit(FindingCode::TopicLimit, count, max, what, advice)
     }
 
     pub(crate) fn member_limit(count: u64, max: u64) -> Option<Self> {

@@ -101,7 +101,10 @@ impl Finding {
     pub(crate) fn total_limit(kept: u64, limit: u64) -> Self {
         let kept = format_bytes(kept);
         let limit = format_bytes(limit);
-        let text = format!("The topics hold {kept}, and publishes that would exceed {limit} are refused.");
+        let text = format!(
+            "The topics hold {kept} of at most {limit}. Publishes that add to that are refused to users from 90 % of the \
+             limit, and to backends at the limit."
+        );
         Self::new(FindingCode::TotalLimit, None, text, &format!("{FREE_SPACE}, or raise `--max-total-bytes`."))
     }
 
