@@ -11,7 +11,7 @@ use super::quotas::QuotaCharge;
 use super::requester::Requester;
 use super::{App, ErrorCode, Problem};
 use crate::domain::TopicName;
-use crate::node::{CreationLock, Stored};
+use crate::node::{CreationLock, ReservedBytes, Stored};
 use crate::state::TopicMessages;
 
 /// Tracks what one publish has charged to rate limits and quotas, so that a failure can be refunded. Dropping it
@@ -22,6 +22,7 @@ pub(super) struct PublishAdmission<'a> {
     pub(super) requester: &'a Requester,
     message_count: usize,
     creation_lock: Option<CreationLock<'a>>,
+    reserved_bytes: Option<ReservedBytes<'a>>,
     quota_charge: Option<QuotaCharge<'a>>,
 }
 
@@ -38,7 +39,14 @@ impl<'a> PublishAdmission<'a> {
     pub(super) fn begin(app: &'a App, requester: &'a Requester, message_count: usize) -> Result<Self, Problem> {
         let rates = &app.options.publish_rates;
         if rates.take(|| requester.limit_key(), message_count) {
-            return Ok(Self { app, requester, message_count, creation_lock: None, quota_charge: None });
+            return Ok(Self {
+                app,
+                requester,
+                message_count,
+                creation_lock: None,
+                reserved_bytes: None,
+                quota_charge: None,
+            });
         }
 
         app.metrics.record_limit_refusal(Limit::PublishRate, requester);
@@ -98,8 +106,9 @@ impl<'a> PublishAdmission<'a> {
 
     /// Checks that the cluster has space for the messages, without charging daily quotas. Mercure publishers have no
     /// quotas.
-    pub(super) fn admit_bytes_without_quota(&self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        Ok(self.app.node.disk_capacity().check_space_for_publish(messages_by_topic)?)
+    pub(super) fn admit_bytes_without_quota(&mut self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
+        self.reserved_bytes = Some(self.app.node.disk_capacity().reserve_space(messages_by_topic)?);
+        Ok(())
     }
 
     /// Records the outcome of the publish in the metrics. For messages that were certainly not stored, it refunds the

@@ -72,6 +72,7 @@ pub(crate) use self::cluster::admin_command::AdminCommandError;
 use self::cluster::balancer::Balancer;
 pub(crate) use self::cluster::bootstrap::Bootstrap;
 use self::cluster::capacity::DiskCapacity;
+pub(crate) use self::cluster::capacity::ReservedBytes;
 pub(crate) use self::cluster::disaster_recovery::{RecoveredCluster, RecoveryPlan, restore_backup, restore_stream};
 use self::cluster::drain::Drain;
 use self::cluster::formats::Formats;

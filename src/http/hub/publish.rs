@@ -50,7 +50,7 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
         return Err(Problem::new(ErrorCode::Forbidden, detail).with("topic", topic.as_str()));
     }
 
-    let admission = PublishAdmission::begin(app, &requester, 1)?;
+    let mut admission = PublishAdmission::begin(app, &requester, 1)?;
 
     // Mercure's publishers don't retry. Every update therefore gets an idempotency key, random if the request has none,
     // so that the node can safely retry the write if the leader fails.

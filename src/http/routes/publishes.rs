@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
-use super::publish::{self, BATCH_LINES_MAX, MessageBody, Publish};
+use super::publish::{self, BATCH_LINES_MAX, MessageBody, Publish, RetryAge};
 use crate::api::Object;
 use crate::api::messages::BatchMessage;
 use crate::api::topics::TopicNameSchema;
@@ -84,11 +84,13 @@ struct PublishResult {
 /// lines get no result. Lines are stored in no particular order, so a line is rejected if an earlier one has its topic.
 /// All lines together have at most 1,000 messages.
 #[utoipa::path(post, path = "/publishes", operation_id = "publishEach", tag = "messages",
+    params(("ageMs" = Option<u64>, Query, description = "For a retry: the `ageMs` of each line that has none")),
     request_body(content((PublishBody<'static> = "application/x-ndjson"))),
     responses((status = 200, description = "Each line is stored, or has a problem", body = ResultsBody)))]
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     requester: Requester,
+    RetryAge(age): RetryAge,
     request: Request,
 ) -> Result<Json<ResultsBody>, Problem> {
     let arrived = Instant::now();
@@ -98,7 +100,8 @@ pub(crate) async fn publish(
 
     // The commands are proposed together, so they share a log entry and its sync.
     let lines = parse_lines(&text, app.options.message_bytes_max, arrived)?;
-    let results = lines.into_iter().map(async |line| match async { store(&app, &requester, line?).await }.await {
+    let lines = lines.into_iter().map(|line| line.map(|publish| Publish { age: publish.age.or(age), ..publish }));
+    let results = lines.map(async |line| match async { store(&app, &requester, line?).await }.await {
         Ok(messages) => PublishResult { messages: Some(messages), ..PublishResult::default() },
         Err(problem) => {
             PublishResult { retry_after: problem.retry_after_seconds(), problem: Some(problem), messages: None }

@@ -118,3 +118,28 @@ async fn a_request_has_at_most_a_thousand_messages_in_all_its_lines() {
     assert_eq!(api.send(publishes(&[line("a", 500), line("b", 501)])).await.code(), "too-large");
     assert_eq!(api.send(publishes(&[line("a", 500), line("b", 500)])).await.at("/results/0/messages/499/seq"), 500);
 }
+
+#[tokio::test]
+async fn the_age_in_the_query_applies_to_each_line_that_has_none() {
+    let api = Api::with_topics(&["old", "new"]).await;
+    let message = json!([{ "value": 1, "key": "k" }]);
+    let old = json!({ "topic": "old", "messages": message });
+    let new = json!({ "topic": "new", "messages": message, "ageMs": 0 });
+
+    let response = api.send(ndjson("/publishes?ageMs=999999999", format!("{old}\n{new}"))).await;
+    assert_eq!(outcomes(&response), json!(["key-forgotten", [1]]));
+}
+
+#[tokio::test]
+async fn the_lines_of_a_request_stay_within_the_limit_on_all_topics_together() {
+    let api = Api::with_node(Options::default(), |node| {
+        node.new_topics.auto_create = true;
+        node.total_bytes_max = Some(3_500);
+    })
+    .await;
+    let line = |number| json!({ "topic": format!("t:{number}"), "messages": [{ "value": "x".repeat(996) }] });
+
+    let outcomes = outcomes(&api.send(publishes(&Vec::from_iter((0..10).map(line)))).await);
+    let count = |outcome: Value| outcomes.as_array().unwrap().iter().filter(|other| **other == outcome).count();
+    assert_eq!([count(json!([1])), count(json!("storage-full"))], [3, 7]);
+}

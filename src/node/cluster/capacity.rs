@@ -24,6 +24,8 @@ pub(crate) struct DiskCapacity {
     consensus: Consensus,
     observer: Arc<Observer>,
     total_bytes_max: Option<u64>,
+    /// By how much this node's publishes in flight will grow the topics. Counted only if there is a `total_bytes_max`.
+    pending_bytes: AtomicU64,
     /// The disks certainly have room until the log has written this many bytes, so most publishes skip the full check.
     written_bytes_before_disk_full: AtomicU64,
     /// The size of the last publish that was rejected for lack of disk space. The health warning about rejected
@@ -38,12 +40,27 @@ pub(crate) struct DiskCapacity {
     pub(crate) simulated_free_bytes: std::sync::OnceLock<u64>,
 }
 
+/// The bytes that an admitted publish will add. They count towards the limit on all topics until this is dropped.
+#[derive(Debug)]
+#[must_use = "keep it until the write has ended"]
+pub(crate) struct ReservedBytes<'a> {
+    pending: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for ReservedBytes<'_> {
+    fn drop(&mut self) {
+        self.pending.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 impl DiskCapacity {
     pub(in crate::node) fn new(consensus: Consensus, observer: Arc<Observer>, total_bytes_max: Option<u64>) -> Self {
         Self {
             consensus,
             observer,
             total_bytes_max,
+            pending_bytes: AtomicU64::default(),
             written_bytes_before_disk_full: AtomicU64::new(u64::MAX),
             last_refused_publish_bytes: AtomicU64::new(1),
             changed_rows_max: watch::Sender::new(u64::MAX),
@@ -52,24 +69,36 @@ impl DiskCapacity {
         }
     }
 
-    /// Whether there is room for these messages. Duplicates are always admitted, so that a retry learns of its success.
-    pub(crate) fn check_space_for_publish(&self, by_topic: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
-        let consensus = &self.consensus;
+    /// Reserves room for these messages, beside the other publishes in flight. Duplicates are always admitted, so that a
+    /// retry learns of its success.
+    pub(crate) fn reserve_space(&self, by_topic: &[TopicMessages<'_>]) -> Result<ReservedBytes<'_>, NoRoom> {
+        let replica = self.consensus.replica();
+        let mut reserved = ReservedBytes { pending: &self.pending_bytes, bytes: 0 };
+        let mut no_room = None;
+
+        if let Some(total_max) = self.total_bytes_max {
+            // No entry is applied during this read, so another publish can't escape both counts.
+            let total = replica.read(|machine| {
+                reserved.bytes = machine.bytes_added_by(by_topic);
+                let other_bytes = self.pending_bytes.fetch_add(reserved.bytes, Ordering::Relaxed);
+                machine.retained_bytes() + other_bytes + reserved.bytes
+            });
+            if reserved.bytes > 0 && total > total_max {
+                no_room = Some(NoRoom::Total(total_max));
+            }
+        }
+
         let bytes: u64 =
             by_topic.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
-        let no_room = if let Some(total_max) = self.total_bytes_max
-            && consensus.replica().read(|machine| machine.would_exceed_total_bytes(by_topic, total_max))
-        {
-            Some(NoRoom::Total(total_max))
-        } else {
+        let no_room = no_room.or_else(|| {
             self.space_shortage(bytes).inspect(|_| self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed))
-        };
+        });
 
         let are_duplicates =
             |machine: &Machine| by_topic.iter().all(|(topic, messages)| machine.has_idempotency_keys(topic, messages));
         match no_room {
-            Some(no_room) if !consensus.replica().read(are_duplicates) => Err(no_room),
-            Some(_) | None => Ok(()),
+            Some(no_room) if !replica.read(are_duplicates) => Err(no_room),
+            Some(_) | None => Ok(reserved),
         }
     }
 

@@ -145,15 +145,14 @@ impl Node {
             return Ok(0);
         }
 
-        while let Err(no_room) = self
-            .disk_capacity()
-            .check_space_for_publish(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
-        {
-            if items.len() <= 1 {
-                return Err(OutboxPublishError::NoRoom(no_room));
+        let _reserved = loop {
+            let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
+            match self.disk_capacity().reserve_space(&messages) {
+                Ok(reserved) => break reserved,
+                Err(no_room) if items.len() <= 1 => return Err(OutboxPublishError::NoRoom(no_room)),
+                Err(_) => items.truncate(items.len() / 2),
             }
-            items.truncate(items.len() / 2);
-        }
+        };
 
         let taken = items.len();
         let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
