@@ -85,6 +85,8 @@ pub(super) fn of_topic_row(row: &[u8]) -> Digest {
 pub(super) const RECENT_DIGESTS_MAX: usize = 4;
 
 /// The version of the digest's definition. It is hashed too, so that digests with different definitions don't match.
+/// A new version needs a new name for the digests in the health report, or nodes would report a difference during an
+/// upgrade.
 const VERSION: u8 = 5;
 
 /// The digests of the messages that a node retains in one topic.
@@ -120,17 +122,24 @@ pub(in crate::state) type RecentDigests = VecDeque<RecordedDigest>;
 impl Machine {
     /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies.
     /// All are kept up to date, so this takes constant time.
-    pub(in crate::state) fn record_digest(&mut self) {
+    pub(crate) fn digest(&self) -> Digest {
         let mut digest = Digest::of_row(
             &RowKey::Meta.encode(),
             &rows::encode_meta(VERSION, &self.meta(), &self.meta_row_extensions()),
         );
-        digest.add(self.topics.preserve_digests_at(self.applied));
+        digest.add(self.topics.digests.sum());
         digest.add(self.tombstones.rows.digest());
         digest.add(self.access.tickets.rows.digest());
         digest.add(self.access.revocations.rows.digest());
         digest.add(self.presence.rows.digest());
         digest.add(self.policies.0.digest());
+        digest
+    }
+
+    /// Keeps the current digest, and those of the topics, so that a difference between nodes can be located.
+    pub(in crate::state) fn record_digest(&mut self) {
+        self.topics.preserve_digests_at(self.applied);
+        let digest = self.digest();
 
         if self.recent_digests.len() == RECENT_DIGESTS_MAX {
             self.recent_digests.pop_front();

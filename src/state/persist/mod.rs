@@ -2,6 +2,7 @@
 
 pub(super) mod check;
 pub(super) mod checkpoint;
+mod correction;
 pub(super) mod digest;
 pub(crate) mod eviction;
 pub(super) mod expiring_map;

@@ -299,6 +299,7 @@ impl MachineBuilder {
             recent_digests: RecentDigests::default(),
         };
         machine.index_large_rosters();
+        machine.correct_deleted_topic_positions();
         Ok(machine)
     }
 }

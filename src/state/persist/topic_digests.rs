@@ -39,6 +39,10 @@ struct DigestMarker {
 }
 
 impl TopicDigests {
+    pub(super) fn sum(&self) -> Digest {
+        self.sum
+    }
+
     pub(in crate::state) fn insert(&mut self, topic: &Topic) {
         self.sum.add(digest_with_topic_id(topic));
     }
@@ -61,14 +65,13 @@ impl TopicDigests {
 }
 
 impl TopicMap {
-    /// Starts preserving each topic's digest as of `entry`, so that nodes can be compared later. Returns the sum of all
-    /// topics' digests.
-    pub(super) fn preserve_digests_at(&mut self, entry: LogIndex) -> Digest {
+    /// Starts preserving each topic's digest as of `entry`, so that nodes can be compared later.
+    pub(super) fn preserve_digests_at(&mut self, entry: LogIndex) {
         debug_assert!(self.all().all(|topic| topic.row_digest == digest::of_topic(topic)));
         debug_assert_eq!(self.digests.sum, Digest::sum(self.all().map(digest_with_topic_id)));
 
         let next_id = self.next_id();
-        let TopicDigests { sum, topic_change_count, markers } = &mut self.digests;
+        let TopicDigests { sum: _, topic_change_count, markers } = &mut self.digests;
         if markers.len() == RECENT_DIGESTS_MAX {
             markers.pop_front();
         }
@@ -78,7 +81,6 @@ impl TopicMap {
             drop_at_change_count: *topic_change_count + TOPIC_CHANGES_PER_MARKER_MAX,
             saved_digests: BTreeMap::new(),
         });
-        *sum
     }
 
     /// The digests that up to `limit` topics with ids above `after` had at `entry`. Returns `None` if the digests as of

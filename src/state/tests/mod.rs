@@ -1,6 +1,7 @@
 //! Tests of the whole state machine: scripts for single scenarios, properties for what must always hold.
 
 mod check;
+mod correction;
 mod digest_checkpoints;
 mod fuzz;
 mod inspection;

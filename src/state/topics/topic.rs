@@ -129,7 +129,7 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) closed: bool,
     pub(in crate::state) created_at: Timestamp,
     /// An upper bound for the message positions of deleted topics with the same name, used to report gaps.
-    predecessor_position: Position,
+    pub(in crate::state) predecessor_position: Position,
     rare: Option<Box<RarelyUsedFields>>,
     pub(in crate::state) evicted: LastEvictedMessage,
     /// The count of all topics' evictions as of this topic's last eviction, which tells whether it has evicted since a

@@ -10,6 +10,7 @@
 
 mod old_rules;
 mod recorded;
+mod wrong_tombstones;
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
