@@ -126,6 +126,16 @@ groups:
             node {{ $labels.node }} has damaged messages that no other node has given it: check its disk
           runbook: docs/reference/operations.md#stored-messages-are-damaged
 
+      # The finding may last only seconds, if the node then replaces its store.
+      - alert: ReplDataDiffers
+        expr: max by (cluster, namespace, job, node) (max_over_time(repl_health_finding{code="data_differs"}[15m]))
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ with $labels.cluster }}{{ . }}/{{ end }}{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}:
+            the data of {{ with $labels.node }}node {{ . }}{{ else }}the nodes{{ end }} has differed: run `repl cluster status`
+          runbook: docs/reference/operations.md#nodes-have-different-data
+
       - alert: ReplStoreSetAside
         expr: max by (cluster, namespace, job, node) (repl_health_finding{code="store_set_aside"})
         for: 1m
@@ -133,7 +143,7 @@ groups:
         annotations:
           summary: >-
             {{ with $labels.cluster }}{{ . }}/{{ end }}{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}:
-            node {{ $labels.node }} keeps damaged files that were set aside: check its disk
+            node {{ $labels.node }} keeps damaged or differing files that were set aside: check its disk
           runbook: docs/reference/operations.md#a-damaged-store-was-replaced
 
       # The finding lasts less than a minute, since the node then ends the backup.

@@ -60,6 +60,17 @@ pub(crate) struct DifferenceBody {
     pub(crate) position: Option<u64>,
 }
 
+/// What follows from keeping the data of one node.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct KeepBody {
+    /// The node whose data is kept.
+    pub(crate) node: NodeId,
+    /// The nodes that will replace their stores.
+    pub(crate) replacing: Vec<NodeId>,
+    /// The nodes that were not compared, or haven't confirmed the choice.
+    pub(crate) unreached: Vec<NodeId>,
+}
+
 /// The status of the webhook on the leader.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -123,8 +123,9 @@ impl Admin {
         self.send(Method::DELETE, route, Bytes::new(), RESPONSE_TIMEOUT)
     }
 
-    pub(super) fn verify(&self) -> Result<ResponseBody, AdminError> {
-        self.send(Method::POST, "/cluster/verify", "{}".into(), VERIFY_TIMEOUT)
+    /// Posts to a route that compares the data of the nodes, which takes longer than other commands.
+    pub(super) fn compare_nodes(&self, route: &str) -> Result<ResponseBody, AdminError> {
+        self.send(Method::POST, route, "{}".into(), VERIFY_TIMEOUT)
     }
 
     /// Blocks for `time`, between two polls of the node.

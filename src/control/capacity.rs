@@ -43,7 +43,7 @@ pub(crate) struct Disk {
     pub(crate) free: u64,
     pub(crate) size: u64,
     /// The free space that will remain above the watermark after the next checkpoint.
-    spare: u64,
+    pub(crate) spare: u64,
 }
 
 impl Disk {

@@ -76,6 +76,7 @@ findings! {
         resolved "The disk of node {id} works again";
     StoreDamaged: "store_damaged", Warning, "stored-messages-are-damaged",
         resolved "Node {id} can read all its messages again";
+    DataDiffers: "data_differs", Warning, "nodes-have-different-data";
     StoreSetAside: "store_set_aside", Warning, "a-damaged-store-was-replaced",
         resolved "Node {id} no longer keeps damaged files";
     BackupStalled: "backup_stalled", Warning, "a-backup-stalls",

@@ -11,6 +11,7 @@
 mod access;
 mod application;
 mod code;
+mod difference;
 mod event_log;
 mod finding;
 mod growth;
@@ -32,6 +33,7 @@ use utoipa::ToSchema;
 
 pub(crate) use self::access::AccessSettings;
 pub(crate) use self::code::FindingCode;
+pub(crate) use self::difference::ReplacementObstacle;
 pub(crate) use self::event_log::{Event, EventLog};
 pub(crate) use self::finding::Finding;
 pub(crate) use self::growth::{Growth, Ranking};

@@ -126,7 +126,10 @@ impl Finding {
     }
 
     pub(crate) fn store_set_aside(node: NodeId, bytes: u64) -> Self {
-        let text = format!("Node {node} has replaced a damaged store or log, and keeps it: {}.", format_bytes(bytes));
+        let text = format!(
+            "Node {node} has replaced a store or log that was damaged or had different data, and keeps it: {}.",
+            format_bytes(bytes)
+        );
         let advice = "Check its disk. Then delete `*-damaged-*` in its data directory, or the node will.";
         Self::new(FindingCode::StoreSetAside, Some(node), text, advice)
     }

@@ -81,7 +81,7 @@ use self::cluster::monitor::HealthHistory;
 use self::cluster::observer::Observer;
 pub(crate) use self::cluster::seeds::Seed;
 pub(crate) use self::cluster::status::{ClusterView, NodeView};
-pub(crate) use self::cluster::verify::{Difference, Verification};
+pub(crate) use self::cluster::verify::{Difference, KeepOutcome, Verification};
 pub(crate) use self::cluster::wire;
 pub(crate) use self::creation_locks::CreationLock;
 use self::creation_locks::CreationLocks;
@@ -116,11 +116,13 @@ use crate::token_buckets::TokenBuckets;
 // `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupOrigin, BackupSummary, CheckpointOptions, ClusterNode, Erasure, Expelled,
-    Fault, MajorityCopy, RecoveryDataLoss, RecoveryPoint, Role, StartError, Timing, VOTERS_MAX, inspect_backup,
+    Fault, MajorityCopy, RecoveryDataLoss, RecoveryPoint, Role, StartError, StoreSources, Timing, VOTERS_MAX,
+    inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
 pub(crate) use crate::control::NodeState;
 pub(crate) use crate::control::capacity::NoRoom;
+use crate::control::comparison::Comparison;
 use crate::control::readiness::Rollout;
 pub(crate) use crate::control::readiness::{NotReady, ProbeFailure};
 use crate::diagnosis::{RefusedPublishes, UserHistory};
@@ -161,6 +163,7 @@ struct Inner {
     rolling_restart: parking_lot::Mutex<Rollout>,
     declared_policy_writer: Arc<DeclaredPolicyWriter>,
     disk_capacity: Arc<DiskCapacity>,
+    comparison: parking_lot::Mutex<Comparison>,
     store_repair: cluster::repair::StoreRepairState,
     backups: Arc<cluster::backup::Backups>,
     /// Limits the CPU time that each client may use for long operations, such as searches.

@@ -62,8 +62,7 @@ pub(super) async fn relay(
                     OwnedEvent::Condition(status) => report(ServerEvent::Condition(status)),
                     OwnedEvent::Stops => report(ServerEvent::Stops),
                 };
-                // Sending fails if the server has stopped waiting for the reply, as it does when it restarts its node
-                // to free disk space.
+                // Sending fails if the server has stopped waiting for the reply, as it does when it restarts its node.
                 let _ = reply.send(result);
             }
         }

@@ -63,7 +63,7 @@ pub(crate) use crate::node::{
     BackupOrigin, BackupSummary, RecoveredCluster, RecoveryDataLoss, RecoveryPlan, RecoveryPoint, inspect_backup,
     restore_backup, restore_stream,
 };
-use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
+use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings, StoreSources};
 use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};
@@ -89,6 +89,8 @@ enum Stop {
     Requested,
     /// The node's data fills its disk, and can be replaced with the copy that a majority of the cluster holds.
     OutOfSpace(MajorityCopy),
+    /// The node's data is wrong, and these nodes have the right data.
+    DataDiffers(StoreSources),
 }
 
 impl Server {
@@ -122,7 +124,7 @@ impl Server {
     /// threads each of them would wait for thousands of streams to write.
     ///
     /// An ephemeral node that was removed starts again, and reports that it serves under its new id. A node that has filled
-    /// its disk starts again once the cluster's data fits.
+    /// its disk starts again once the cluster's data fits. So does one whose data is wrong, with a new store.
     ///
     /// # Errors
     /// See [`RunError`].
@@ -144,19 +146,24 @@ impl Server {
     }
 
     async fn run_with_restarts(mut self, fan_out: Handle, host: Host, reload: Arc<Notify>) -> Result<(), RunError> {
+        let mut store_sources = None;
         loop {
-            let (node, outcome) = Box::pin(self.run_node(&fan_out, &host, &reload)).await?;
-            if let Ok(Stop::OutOfSpace(copy)) = outcome {
-                node.close_and_discard(copy).await?;
-                continue;
+            let (node, outcome) = Box::pin(self.run_node(&fan_out, &host, &reload, store_sources.take())).await?;
+            match outcome {
+                Ok(Stop::OutOfSpace(copy)) => node.close_and_discard(copy).await?,
+                Ok(Stop::DataDiffers(sources)) => {
+                    node.close_for_restart().await;
+                    store_sources = Some(sources);
+                }
+                Ok(Stop::Requested) | Err(_) => {
+                    let may_rejoin = node.close().await;
+                    let was_expelled = matches!(outcome, Err(RunError::Expelled(_)));
+                    if !(was_expelled && may_rejoin) {
+                        return outcome.map(drop);
+                    }
+                    info!("this ephemeral node was removed from its cluster, and joins anew");
+                }
             }
-
-            let may_rejoin = node.close().await;
-            let was_expelled = matches!(outcome, Err(RunError::Expelled(_)));
-            if !(was_expelled && may_rejoin) {
-                return outcome.map(drop);
-            }
-            info!("this ephemeral node was removed from its cluster, and joins anew");
         }
     }
 
@@ -166,6 +173,7 @@ impl Server {
         fan_out: &Handle,
         host: &Host,
         reload: &Arc<Notify>,
+        store_sources: Option<StoreSources>,
     ) -> Result<(Node, Result<Stop, RunError>), RunError> {
         let config = &self.config;
         let tasks = Supervisor::default();
@@ -193,19 +201,27 @@ impl Server {
 
         // Keep `node` alive in `stopped` until all tasks have ended: it holds the lock on the data directory, to which
         // they may still write.
-        let (stopped, exporting) =
-            match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, host)).await {
-                Ok((node, peers)) => {
-                    let exporting = exporter.map(|exporter| exporter.start(&node.cluster(), &tasks));
-                    let api = parts.connect(&node, peers);
-                    let reporter = Reporter { config, listen, peer_listen, data_dir, banner: self.banner };
-                    let outcome = self.serve(&node, api, &tasks, reporter.run(&node, host, &tasks.stop)).await;
-                    tasks.stop.cancel();
-                    wait_for("consensus to stop", node.shut_down()).await;
-                    (Ok((node, outcome)), exporting)
-                }
-                Err(error) => (Err(error.into()), None),
-            };
+        let (stopped, exporting) = match Box::pin(start_node(
+            settings,
+            store_sources,
+            config.admin_socket_path(),
+            peers,
+            &tasks,
+            host,
+        ))
+        .await
+        {
+            Ok((node, peers)) => {
+                let exporting = exporter.map(|exporter| exporter.start(&node.cluster(), &tasks));
+                let api = parts.connect(&node, peers);
+                let reporter = Reporter { config, listen, peer_listen, data_dir, banner: self.banner };
+                let outcome = self.serve(&node, api, &tasks, reporter.run(&node, host, &tasks.stop)).await;
+                tasks.stop.cancel();
+                wait_for("consensus to stop", node.shut_down()).await;
+                (Ok((node, outcome)), exporting)
+            }
+            Err(error) => (Err(error.into()), None),
+        };
 
         stop_tasks(&tasks).await;
         let _ = wait_for("requests in flight", serving).await;
@@ -230,7 +246,8 @@ impl Server {
 
     /// Serves the admin socket while `running` is pending. If `running` succeeds, moves clients to other nodes and
     /// finishes pending writes, with the socket still open. Returns `Stop::OutOfSpace` early if the disk is full, and
-    /// replacing the node's data with a snapshot would free space.
+    /// replacing the node's data with a snapshot would free space. Returns `Stop::DataDiffers` once a node whose data is
+    /// wrong has moved its clients.
     async fn serve(
         &self,
         node: &Node,
@@ -242,16 +259,24 @@ impl Server {
         let (listener, _file) = admin::listen(&path).map_err(|source| RunError::Admin { path, source })?;
         tasks.spawn_graceful("admin socket", http::serve_admin(listener, api, tasks.stop.clone()));
 
+        // `running` goes on meanwhile, since a service manager expects signs of life from a node that it hasn't stopped.
+        let give_up_wrong_data = async {
+            let sources = node.wait_until_store_must_be_replaced().await;
+            warn!("restarting to replace the store whose data differs");
+            drain(node).await;
+            sources
+        };
+
         tokio::select! {
             ended = running => ended?,
+            sources = Box::pin(give_up_wrong_data) => return Ok(Stop::DataDiffers(sources)),
             copy = node.wait_until_snapshot_would_free_disk() => {
                 info!("restarting to replace the data that fills the disk");
                 return Ok(Stop::OutOfSpace(copy));
             }
         }
 
-        wait_for("clients to move to other nodes", node.drain()).await;
-        wait_for("writes in flight", node.finish_writes()).await;
+        drain(node).await;
         wait_for("the cluster to let this node leave", Box::pin(node.leave())).await;
         Ok(Stop::Requested)
     }
@@ -271,10 +296,17 @@ impl Server {
     }
 }
 
+/// Moves the node's clients to other nodes, and finishes its pending writes.
+async fn drain(node: &Node) {
+    wait_for("clients to move to other nodes", node.drain()).await;
+    wait_for("writes in flight", node.finish_writes()).await;
+}
+
 /// Starts the node, unless the host stops it first. During startup, answers discovery requests from other nodes, and
 /// operators on the admin socket. Returns the node and the `peers` listener.
 async fn start_node(
     settings: NodeSettings,
+    store_sources: Option<StoreSources>,
     admin_socket: PathBuf,
     peers: TcpListener,
     tasks: &Supervisor,
@@ -295,7 +327,7 @@ async fn start_node(
     let stop_discovery = bootstrapped.drop_guard();
 
     let node = tokio::select! {
-        node = Node::start(settings, bootstrap.clone(), tasks.clone()) => node,
+        node = Node::start(settings, bootstrap.clone(), tasks.clone(), store_sources) => node,
         never = admin::explain_wait(admin_socket, bootstrap.log().clone()) => match never {},
         never = report_start(&bootstrap, host) => match never {},
         () = host.stop_requested() => Err(NodeError::Stopped),

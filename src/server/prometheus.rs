@@ -221,6 +221,9 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
     let help = "Size of the damaged files that were quarantined, and are still on disk";
     out.gauge("store_set_aside_bytes", help, node.set_aside_bytes().unwrap_or(0))?;
 
+    let help = "Index of the newest log entry at which this node has compared its data with another node's";
+    out.gauge("data_compared_index", help, node.compared_up_to().get())?;
+
     out.gauge("disk_free_bytes", "Free space on the disk of the data directory", disk.free)?;
     out.gauge("disk_size_bytes", "Size of the disk of the data directory", disk.size)
 }

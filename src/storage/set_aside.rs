@@ -2,7 +2,7 @@
 //! them.
 //!
 //! ```text
-//! state-damaged-<n>   a damaged store that the node replaced at startup
+//! state-damaged-<n>   a store that the node replaced at startup: it was damaged, or differed from other nodes'
 //! log-damaged-<n>     a damaged log that the node rebuilt at startup
 //! set-aside-<n>       what `repl recover` couldn't use; it may be the only copy, so no node deletes it
 //! ```

@@ -68,6 +68,7 @@ const FAULTS = [
   shared('ReplPublishesRefused', {'repl_http_problems_total{code="storage-full"}': rising(1)}),
   clusterFinding('ReplPublishesRefused', 'publishes_refused'),
   nodeFinding('ReplStoreDamaged', 'store_damaged'),
+  nodeFinding('ReplDataDiffers', 'data_differs'),
   nodeFinding('ReplStoreSetAside', 'store_set_aside'),
   nodeFinding('ReplBackupStalled', 'backup_stalled'),
   nodeFinding('ReplEraseOverdue', 'erase_overdue'),

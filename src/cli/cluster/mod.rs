@@ -30,7 +30,12 @@ pub(super) fn command() -> Command {
     command_group("cluster", "Show and change a cluster, through one of its nodes")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
         .subcommand(Command::new("status").about("Show the nodes and their state"))
-        .subcommand(Command::new("verify").about("Check that all nodes have the same data"))
+        .subcommand(
+            Command::new("verify").about("Check that all nodes have the same data").arg(
+                node("Keep the data of this node: each node that differs replaces its store with a copy, in turn")
+                    .long("keep"),
+            ),
+        )
         .subcommand(
             Command::new("add")
                 .about("Show how to start another node, which then joins automatically")
@@ -79,9 +84,11 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
 
     let (document, text) = match (name, node()) {
         ("add", _) => table::how_to_join(&status()?, ["ephemeral", "learner"].into_iter().find(|flag| is_set(flag))),
-        ("verify", _) => {
-            let response = admin.verify()?;
-            let verdict = table::verdict(&response.read()?);
+        ("verify", keep) => {
+            let route = keep.map_or("/cluster/verify".to_owned(), |node| format!("/cluster/nodes/{node}/keep"));
+            let response = admin.compare_nodes(&route)?;
+            let verdict =
+                if keep.is_some() { table::replacements(&response.read()?) } else { table::verdict(&response.read()?) };
             if output::is_json(matches) {
                 let code = if verdict.is_ok() { exit::DONE } else { exit::FAILED };
                 return Ok(CommandOutput { text: response.text + "\n", code });

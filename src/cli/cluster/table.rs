@@ -5,7 +5,7 @@ use std::fmt::Write;
 use anyhow::bail;
 use serde_json::{Value, json};
 
-use crate::api::admin::{DifferenceBody, VerificationBody};
+use crate::api::admin::{DifferenceBody, KeepBody, VerificationBody};
 use crate::api::admin::{RebalanceBody, RebalancedNode};
 use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
 use crate::cli::columns::{self, cell};
@@ -97,6 +97,28 @@ pub(super) fn verdict(
         return Ok(format!("all nodes have the same data at entry {entry}\n{text}"));
     }
     bail!("not all nodes could be compared at entry {entry}\n{text}")
+}
+
+/// Describes the result of `repl cluster verify --keep`.
+///
+/// # Errors
+/// Not all nodes have got the choice.
+pub(super) fn replacements(KeepBody { node: kept, replacing, unreached }: &KeepBody) -> anyhow::Result<String> {
+    let mut text = String::new();
+    for node in replacing {
+        let _ = writeln!(text, "node {node} will replace its store with a copy from node {kept}");
+    }
+    for node in unreached {
+        let _ = writeln!(text, "node {node} doesn't respond, is too far behind, or runs an older release");
+    }
+
+    if !unreached.is_empty() {
+        bail!("not all nodes could be compared: run this command again once they can\n{text}");
+    }
+    if replacing.is_empty() {
+        return Ok(format!("all nodes have the same data as node {kept}\n"));
+    }
+    Ok(text + "nodes do that one at a time, and `repl cluster status` shows what they wait for\n")
 }
 
 /// How to start another node of this cluster, and whether it will vote.

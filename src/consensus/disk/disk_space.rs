@@ -120,6 +120,12 @@ impl Consensus {
         checkpoint::needed_bytes(&self.inner.replica)
     }
 
+    /// The estimated size of the store after the next checkpoint, without the deleted data that it can free.
+    pub(super) fn live_store_bytes(&self) -> u64 {
+        let store = self.inner.replica.store();
+        store.segments_bytes().saturating_sub(store.dead_bytes().reclaimable) + self.checkpoint_bytes()
+    }
+
     /// Bytes that the log has written since the start.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.inner.log.written_bytes()

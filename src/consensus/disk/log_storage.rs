@@ -84,7 +84,9 @@ impl LogStorage {
 }
 
 /// Queues a write to the log and waits until it is on disk.
-async fn write_and_flush(enqueue_write: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
+pub(super) async fn write_and_flush(
+    enqueue_write: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>),
+) -> io::Result<()> {
     let (done, wait) = oneshot::channel();
     enqueue_write(Box::new(move |result| {
         let _ = done.send(result);

@@ -24,6 +24,7 @@ pub(super) mod receiver;
 pub(super) mod recovery;
 pub(super) mod redundancy;
 pub(super) mod repair;
+pub(super) mod replacement;
 pub(super) mod replica;
 pub(super) mod rescue;
 #[cfg(test)]

@@ -9,7 +9,7 @@
 //! 2. If only rows of messages are damaged, the node starts, and [repairs](super::repair) them as it runs.
 //! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless the manifest or a whole
 //!    segment of metadata rows is lost, each with its copy.
-//! 4. Another node's snapshot replaces the store.
+//! 4. Another node's snapshot [replaces](super::replacement) the store.
 //! 5. The node doesn't start, and has changed no file of the store.
 //!
 //! A damaged store is set aside only when its replacement is available, or when an offered snapshot needs the disk
@@ -17,7 +17,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -25,19 +24,17 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use thiserror::Error;
 use tokio::time::sleep;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
-use super::disk_space::DiskSpace;
+use super::replacement::{StoreReplacement, empty_store};
 use super::replica::StoreMetadata;
 use super::rescue::is_store_damaged;
-use super::snapshot::{self, SnapshotError, SnapshotSource};
+use super::snapshot::SnapshotError;
 use super::{checkpoint, loading};
 use crate::consensus::codec::{self, CodecError};
 use crate::consensus::transport::peers::Peers;
-use crate::consensus::transport::wire::OpenSnapshot;
 use crate::consensus::types::{LogId, RaftEntry};
 use crate::domain::LogIndex;
-use crate::rpc::{Channel, Peer};
 use crate::state::{self, LostTopic, Machine, Salvage, UnindexedTopics};
 use crate::storage::{DataDir, Log, LogError, LogOptions, SalvagedLog, SetAside, Store, StoreError};
 use crate::task;
@@ -75,12 +72,6 @@ pub enum RecoveryError {
     #[error("the log was written by another version")]
     Log(#[source] CodecError),
 }
-
-/// How many times each of the other nodes is asked for a snapshot.
-const SNAPSHOT_ATTEMPTS_PER_NODE: usize = 3;
-
-/// Timeout for a node to export its snapshot: it reads its whole store, perhaps after a checkpoint and another export.
-pub(super) const SNAPSHOT_OFFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How often a start that lacks disk space is tried again.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -171,14 +162,14 @@ pub(crate) async fn recover(
 
     if recovery.purged.is_none() {
         warn!(error = why, "the checkpoint is lost; replaying the whole log");
-        let store = wait_for_space(lacks_space, async || recovery.empty_store().map_err(RecoveryError::Store)).await?;
+        let store = wait_for_space(lacks_space, async || empty_store(state_dir).map_err(RecoveryError::Store)).await?;
         return Ok(recovery.finish((store, Machine::new(), StoreMetadata::default())));
     }
 
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
-    let replacement =
-        StoreReplacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
-    match Box::pin(wait_for_space(lacks_space, || replacement.restore_from_any_peer(peers, addresses))).await? {
+    let replacement = StoreReplacement::new(state_dir, incoming_dir, recovery.purged);
+    let restore = async || Ok(replacement.restore_from_any_peer(peers, addresses).await?);
+    match Box::pin(wait_for_space(lacks_space, restore)).await? {
         Some(store) => {
             let load = move || {
                 let (machine, metadata) = loading::load(&store, UnindexedTopics::default())?;
@@ -209,61 +200,6 @@ where
             error!(error = &lack as &dyn std::error::Error, "disk full, waiting for space to start");
         }
         sleep(SPACE_RETRY_INTERVAL).await;
-    }
-}
-
-/// Replaces a lost store with a snapshot from another node.
-struct StoreReplacement<'a> {
-    recovery: &'a Recovery,
-    incoming_dir: &'a Path,
-    /// The new, empty store. It is created only once the snapshot is downloaded, or needs the old store's disk space.
-    store: OnceLock<Store>,
-    space: DiskSpace,
-}
-
-impl StoreReplacement<'_> {
-    /// Asks the nodes in turn for a snapshot, and returns the restored store. Returns `None` if no node provides a
-    /// snapshot.
-    async fn restore_from_any_peer(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
-        snapshot::wait_for_disk_space(self.incoming_dir, &self.space).await;
-        for address in addresses.iter().cycle().take(SNAPSHOT_ATTEMPTS_PER_NODE * addresses.len()) {
-            match self.restore_from_peer(&peers.connect(address, None, Channel::Snapshot)).await {
-                Ok(store) => {
-                    info!(peer = address, "restored the checkpoint from another node's snapshot");
-                    return Ok(Some(store));
-                }
-                Err(error) if error.is_disk_full() => return Err(error.into()),
-                Err(error) => warn!(
-                    peer = address,
-                    error = &error as &dyn std::error::Error,
-                    "can't get a snapshot from this node"
-                ),
-            }
-        }
-        Ok(None)
-    }
-
-    async fn restore_from_peer(&self, source: &Peer) -> Result<Store, SnapshotError> {
-        let purged = self.recovery.purged;
-        let offer = source.ask(&OpenSnapshot { purged }, SNAPSHOT_OFFER_TIMEOUT).await?.ok();
-        let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
-
-        let source = SnapshotSource::new(source.clone());
-        let received = snapshot::receive(&source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
-        Ok(received.replace_store_rows(self.store()?).await?)
-    }
-
-    /// Returns the new store. The first call sets the lost store aside and creates an empty one.
-    fn store(&self) -> Result<Store, StoreError> {
-        if let Some(store) = self.store.get() {
-            return Ok(store.clone());
-        }
-
-        let empty = self.recovery.empty_store();
-        if empty.as_ref().is_err_and(StoreError::is_disk_full) {
-            SetAside::beside_store(&self.recovery.dir).remove(Duration::ZERO, snapshot::REASON_SNAPSHOT_NEEDS_SPACE);
-        }
-        empty.map(|empty| self.store.get_or_init(|| empty).clone())
     }
 }
 
@@ -356,15 +292,6 @@ impl Recovery {
             Some(members)
         };
         self.purged.is_some() && members() == Some(1)
-    }
-
-    /// Creates an empty store. An existing store is first set aside, where an operator can examine it.
-    fn empty_store(&self) -> Result<Store, StoreError> {
-        if !Store::is_blank(&self.dir) {
-            let aside = Store::quarantine(&self.dir)?;
-            warn!("moved the damaged checkpoint to {}", aside.display());
-        }
-        Store::open(&self.dir)
     }
 }
 

@@ -11,7 +11,8 @@ use std::{fs, io};
 use futures_util::future::join_all;
 
 use super::disk_space::with_import_overhead;
-use super::recovery::{self, SNAPSHOT_OFFER_TIMEOUT};
+use super::recovery;
+use super::replacement::SNAPSHOT_OFFER_TIMEOUT;
 use super::snapshot::REASON_SNAPSHOT_NEEDS_SPACE;
 use crate::consensus::transport::wire::{DescribeStore, OpenSnapshot, StoreDescription};
 use crate::consensus::types::LogId;
@@ -94,8 +95,7 @@ impl Consensus {
             return None;
         }
 
-        let store = replica.store();
-        let bytes = store.segments_bytes().saturating_sub(store.dead_bytes().reclaimable) + self.checkpoint_bytes();
+        let bytes = self.live_store_bytes();
         replica.read_state(|state| {
             let voters = state.membership.membership().get_joint_config().clone();
             Some(StoreDescription { node: self.inner.node, applied: state.applied?, voters, bytes })

@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 
 use super::disk_space::DiskSpace;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
+use crate::consensus::samples::{self, DigestSamples};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
 use crate::state::{Command, Entry, Event, Machine, Outcome, UnindexedTopics};
@@ -76,6 +77,9 @@ pub(in crate::consensus) struct State {
     pub(in crate::consensus) departed: BTreeSet<NodeId>,
     /// The first entries of the latest terms that this process has applied, oldest first.
     pub(in crate::consensus) term_starts: Vec<LogId>,
+    samples: DigestSamples,
+    /// The [period](samples::period_of) of the last entry with commands that this process has applied.
+    period: Option<u128>,
     /// Whether `machine` has its topics. They are taken out while a snapshot is being loaded.
     pub(super) has_topics: bool,
     /// Set during a write, so that it stays set if the write panics. The lock has no poisoning of its own, and a
@@ -150,6 +154,15 @@ impl Replica {
             return Some(store.missing_data_error("what was damaged at the start"));
         }
         None
+    }
+
+    pub(crate) fn samples(&self) -> DigestSamples {
+        self.read_state(|state| state.samples.clone())
+    }
+
+    /// Adds the last applied entry to the [samples](Self::samples).
+    pub(crate) fn take_sample(&self) {
+        self.write_state(State::take_sample);
     }
 
     /// Watches this node's applied index and message position.
@@ -326,7 +339,17 @@ enum DecodedPayload {
 impl State {
     fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
         let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
-        Self { machine, applied, membership, departed, term_starts: Vec::new(), has_topics: true, is_poisoned: false }
+        Self {
+            machine,
+            applied,
+            membership,
+            departed,
+            term_starts: Vec::new(),
+            samples: DigestSamples::default(),
+            period: None,
+            has_topics: true,
+            is_poisoned: false,
+        }
     }
 
     /// The metadata of a store that holds this state.
@@ -366,9 +389,24 @@ impl State {
                 }
                 self.membership = membership;
             }
-            DecodedPayload::Commands(entry) => return self.machine.apply(index, entry, events),
+            DecodedPayload::Commands(entry) => {
+                let period = samples::period_of(entry.time);
+                let outcomes = self.machine.apply(index, entry, events);
+                if self.period.replace(period) != Some(period) {
+                    self.take_sample();
+                }
+                return outcomes;
+            }
         }
         Vec::new()
+    }
+
+    fn take_sample(&mut self) {
+        if self.has_topics
+            && let Some(applied) = self.applied
+        {
+            self.samples.add(LogIndex::new(applied.index), self.machine.digest());
+        }
     }
 
     fn progress(&self) -> Progress {

@@ -49,6 +49,7 @@ pub(crate) mod kind {
     pub(crate) const DESCRIBE_STORE: u8 = 29;
     pub(crate) const DIVERGED: u8 = 30;
     pub(crate) const POLL_HANDOVER: u8 = 31;
+    pub(crate) const KEEP_DATA: u8 = 32;
 }
 
 calls! {

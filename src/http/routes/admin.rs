@@ -21,7 +21,8 @@ use tracing::warn;
 
 use super::{cluster, health, metrics_page, revocations, webhook};
 use crate::api::admin::{
-    DifferenceBody, DigestBody, MISSING_MESSAGES, RECENT, RebalanceBody, RebalancedNode, TransferBody, VerificationBody,
+    DifferenceBody, DigestBody, KeepBody, MISSING_MESSAGES, RECENT, RebalanceBody, RebalancedNode, TransferBody,
+    VerificationBody,
 };
 use crate::api::cluster::FormatBody;
 use crate::domain::{NodeId, Position};
@@ -29,7 +30,9 @@ use crate::http::access::Caller;
 use crate::http::body::Json;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::{Api, App, ErrorCode, Problem};
-use crate::node::{AdminCommand, Difference, JoinLog, Verification};
+use crate::node::{
+    AdminCommand, AdminCommandError, AdminCommandRefused, Difference, JoinLog, KeepOutcome, Verification,
+};
 use crate::state::Digest;
 use crate::text::with_causes;
 
@@ -64,6 +67,7 @@ fn routes(app: Arc<App>) -> Router {
         .route("/cluster/nodes/{node}", delete(remove))
         .route("/cluster/nodes/{node}/promote", post(promote))
         .route("/cluster/nodes/{node}/drain", post(drain))
+        .route("/cluster/nodes/{node}/keep", post(keep_data))
         .route("/revocations", post(revocations::create).get(revocations::list).delete(revocations::lift))
         .route("/webhook", get(webhook::status))
         .route("/webhook/skip", post(webhook::skip))
@@ -107,6 +111,20 @@ impl From<Verification> for VerificationBody {
 
 async fn verify(State(app): State<Arc<App>>) -> Result<Json<VerificationBody>, Problem> {
     Ok(Json(app.node.verifier().compare_nodes(Instant::now() + COMMAND_TIMEOUT).await?.into()))
+}
+
+async fn keep_data(
+    State(app): State<Arc<App>>,
+    node: Result<Path<u64>, PathRejection>,
+) -> Result<Json<KeepBody>, Problem> {
+    let node = parse_node_id(node)?;
+    if app.node.cluster().nodes.iter().all(|member| member.id != node) {
+        return Err(AdminCommandRefused::UnknownNode { node }.into());
+    }
+
+    let outcome = app.node.keep_data_of(node, Instant::now() + COMMAND_TIMEOUT).await?;
+    let KeepOutcome { replacing, unreached } = outcome.ok_or(AdminCommandError::Unreachable { node })?;
+    Ok(Json(KeepBody { node, replacing, unreached }))
 }
 
 async fn upgrade_format(State(app): State<Arc<App>>) -> Result<Json<FormatBody>, Problem> {

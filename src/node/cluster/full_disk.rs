@@ -38,9 +38,7 @@ impl Node {
     /// Closes a node that has stopped, and discards its data.
     pub(crate) async fn close_and_discard(self, copy: MajorityCopy) -> Result<(), DataDirError> {
         let path = self.inner.dir.path().to_owned();
-        drop(self);
-        // A timeout is ignored here: if the data directory is still locked, opening it below fails with that error.
-        super::ephemeral::wait_until_data_dir_unlocked(&path).await;
+        self.close_for_restart().await;
         task::spawn_blocking(move || discard_local_data(&DataDir::open(&path)?, copy))
             .await
             .expect("discarding never panics")

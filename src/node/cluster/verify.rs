@@ -3,12 +3,17 @@
 //! A marker, [`Command::RecordDigest`], goes through the log like a publish, so each node records a checksum (*digest*)
 //! of its state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
 //! compared, then the messages of one topic, both page by page.
+//!
+//! An operator can then choose the node whose data to keep. The others [replace their stores](super::comparison).
+
+use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
 use super::wire::{DigestReply, DigestRequest, DigestScope};
 use crate::consensus::{ClusterNode, Consensus};
+use crate::control::comparison::KeepData;
 use crate::domain::{LogIndex, NodeId, Position, TopicName};
 use crate::node::Node;
 use crate::node::write::{WriteError, Writer};
@@ -53,6 +58,15 @@ pub(crate) struct Difference {
     pub(crate) position: Option<Position>,
 }
 
+/// What follows from an operator's choice of the node whose data to keep.
+#[derive(Debug, Default)]
+pub(crate) struct KeepOutcome {
+    /// The nodes that will replace their stores.
+    pub(crate) replacing: Vec<NodeId>,
+    /// The nodes that were not compared, or haven't confirmed the choice. Silent ephemeral nodes are omitted.
+    pub(crate) unreached: Vec<NodeId>,
+}
+
 /// Compares the data of the nodes, and answers their requests for digests.
 #[derive(Debug)]
 pub(crate) struct Verifier<'a> {
@@ -64,6 +78,32 @@ impl Node {
     pub(crate) fn verifier(&self) -> Verifier<'_> {
         Verifier { consensus: self.consensus(), writer: self.writer() }
     }
+
+    /// Tells all nodes that the data of `chosen` is right. Returns `None` if that node could not be compared.
+    ///
+    /// # Errors
+    /// As [`Verifier::compare_nodes`].
+    pub(crate) async fn keep_data_of(
+        &self,
+        chosen: NodeId,
+        deadline: Instant,
+    ) -> Result<Option<KeepOutcome>, WriteError> {
+        let (entry, members, digests) = self.verifier().digests_of_all(deadline).await?;
+        let digests: BTreeMap<NodeId, Digest> =
+            members.iter().zip(digests).filter_map(|((node, _), digest)| Some((*node, digest?))).collect();
+        let Some(right) = digests.get(&chosen) else { return Ok(None) };
+
+        let choice = KeepData { node: chosen, entry };
+        let mut outcome = KeepOutcome::default();
+        for (node, confirmation) in self.ask_all(&choice, async { self.keep_data(choice) }).await {
+            match confirmation.and(digests.get(&node)) {
+                Some(digest) if digest != right => outcome.replacing.push(node),
+                None if !self.is_ephemeral(node) => outcome.unreached.push(node),
+                Some(_) | None => {}
+            }
+        }
+        Ok(Some(outcome))
+    }
 }
 
 impl Verifier<'_> {
@@ -72,19 +112,7 @@ impl Verifier<'_> {
     /// # Errors
     /// The log entry that makes the nodes record their digests was not acknowledged; see [`WriteError`].
     pub(crate) async fn compare_nodes(&self, deadline: Instant) -> Result<Verification, WriteError> {
-        let entry = match self.writer.write(&Command::RecordDigest, deadline).await? {
-            Reply::DigestRecorded { entry } => entry,
-            reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
-        };
-
-        let members: Vec<_> =
-            self.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
-        let digests =
-            members.iter().map(async |member| match self.query_digests(member, entry, DigestScope::Whole).await {
-                Some(DigestReply::Whole(digest)) => Some(digest),
-                _ => None,
-            });
-        let digests = join_all(digests).await;
+        let (entry, members, digests) = self.digests_of_all(deadline).await?;
 
         // To locate a difference, a node with the most common digest is compared with one that deviates.
         let agreeing = |digest: &Digest| digests.iter().flatten().filter(|other| *other == digest).count();
@@ -101,6 +129,27 @@ impl Verifier<'_> {
         let nodes = members.iter().map(|(node, _)| *node).zip(digests.iter().copied());
         let nodes = nodes.filter(|(node, digest)| digest.is_some() || !self.consensus.is_ephemeral(*node)).collect();
         Ok(Verification { entry, nodes, difference })
+    }
+
+    /// Makes all nodes record their digests at one entry. Returns that entry, the nodes, and the digest of each.
+    async fn digests_of_all(
+        &self,
+        deadline: Instant,
+    ) -> Result<(LogIndex, Vec<Member>, Vec<Option<Digest>>), WriteError> {
+        let entry = match self.writer.write(&Command::RecordDigest, deadline).await? {
+            Reply::DigestRecorded { entry } => entry,
+            reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
+        };
+
+        let members: Vec<_> =
+            self.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
+        let digests =
+            members.iter().map(async |member| match self.query_digests(member, entry, DigestScope::Whole).await {
+                Some(DigestReply::Whole(digest)) => Some(digest),
+                _ => None,
+            });
+        let digests = join_all(digests).await;
+        Ok((entry, members, digests))
     }
 
     async fn locate_difference(&self, one: &Member, other: &Member, entry: LogIndex) -> Difference {

@@ -11,6 +11,7 @@ use crate::consensus::wire::{
     Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, default_if_absent, encode, kind,
 };
 use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
+use crate::control::comparison::KeepData;
 use crate::control::report::{Asker, Readings, Status};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
 use crate::node::WebhookStatus;
@@ -45,6 +46,7 @@ calls! {
         kind::PROFILES => AskProfiles -> Vec<Option<Profile>>,
         kind::DIVERGED => Diverged -> (),
         kind::POLL_HANDOVER => TakeHandover -> Option<String>,
+        kind::KEEP_DATA => KeepData -> (),
     }
 }
 
@@ -360,6 +362,7 @@ mod tests {
         check_encoding(&Failed { node, error: "full".to_owned() }, &(), 18, ["020466756c6c", ""]);
         check_encoding(&read, &vec![(b"key".to_vec(), b"row".to_vec())], 19, ["046e6577730009", "01036b657903726f77"]);
         check_encoding(&Diverged { node }, &(), 30, ["02", ""]);
+        check_encoding(&KeepData { node, entry: index }, &(), 32, ["0207", ""]);
         check_encoding(&Stopping { node }, &(), 20, ["02", ""]);
         let status = WebhookStatus { is_on: true, gaps: 3, failure: Some("x".to_owned()), ..WebhookStatus::default() };
         check_encoding(&AskWebhook { skip: Some(position) }, &status, 21, ["0109", "0100000300010178000000"]);
@@ -402,7 +405,7 @@ mod tests {
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests between nodes", corpus).run(|input| {
             let body = Bytes::copy_from_slice(input);
-            (0..32).for_each(|kind| drop(NodeCall::decode(kind, &body)));
+            (0..=kind::KEEP_DATA).for_each(|kind| drop(NodeCall::decode(kind, &body)));
             let _ = (StatusReply::decode(&body), decode::<Discovered>(input), decode::<ProposeReply>(input));
         });
     }

@@ -74,7 +74,7 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
     };
     adjust(&mut settings);
     let bootstrap = Bootstrap::new(&settings);
-    let node = Node::start(settings, bootstrap, tasks).await.expect("a node");
+    let node = Node::start(settings, bootstrap, tasks, None).await.expect("a node");
     tokio::spawn(async move {
         std::future::pending::<()>().await;
         drop(dir);

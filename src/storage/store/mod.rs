@@ -55,6 +55,7 @@ mod tests;
 mod trim;
 
 use std::fmt;
+use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -67,7 +68,7 @@ use self::database::FlushMode;
 use self::directory::Directory;
 use self::key::Key;
 use self::segments::Segments;
-use super::{SetAside, Space};
+use super::{SetAside, Space, durable};
 use crate::platform::Pacer;
 use crate::state::rows::PackedKey;
 
@@ -169,6 +170,15 @@ impl Store {
         // The lock is released first, since some file systems can't rename a directory with an open file.
         drop(Directory::open(dir)?);
         SetAside::beside_store(dir).add(dir).map_err(StoreError::io("cannot rename", dir))
+    }
+
+    /// [Sets aside](Self::quarantine) the store in `dir`, and moves the one in `new_dir` there. Both must be closed.
+    /// Returns where the old one is now.
+    pub(crate) fn replace_with(dir: &Path, new_dir: &Path) -> Result<PathBuf, StoreError> {
+        let aside = Self::quarantine(dir)?;
+        let moved = fs::rename(new_dir, dir).and_then(|()| durable::sync_directory(durable::parent(dir)));
+        moved.map_err(StoreError::io("cannot rename", new_dir))?;
+        Ok(aside)
     }
 
     /// The damaged stores and logs that were set aside next to this store.

@@ -1,15 +1,10 @@
 //! `repl cluster verify`: whether the state of all nodes is identical, and where it differs.
 
-use std::fs;
-use std::path::Path;
-use std::sync::mpsc;
-
-use repl::domain::LogIndex;
-use repl::testing::{Log, LogOptions};
 use reqwest::Method;
 use serde_json::json;
 
 use crate::support::cluster::{Cluster, STABLE_LEADER, wait_until};
+use crate::support::differences::{NO_CHECKPOINTS, keep_store_for_a_day, tamper_with_log};
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -62,9 +57,7 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
 #[tokio::test]
 async fn the_verify_command_locates_a_message_that_differs_on_one_replica() {
     // The message is changed in the log, so no checkpoint may contain it, and no retry may add it again.
-    let mut cluster =
-        Cluster::with(3, &[&["--checkpoint-interval", "1h", "--max-messages", "30000"], &STABLE_LEADER[..]].concat())
-            .await;
+    let mut cluster = Cluster::with(3, &[NO_CHECKPOINTS, ["--max-messages", "30000"], STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     client.ensure_topic(cluster.url(0), "billing").await;
@@ -79,7 +72,8 @@ async fn the_verify_command_locates_a_message_that_differs_on_one_replica() {
     let tampered = cluster.follower().await;
     cluster.nodes[0].admin(&["verify"]).await;
     cluster.nodes[tampered].kill();
-    tamper_with_log(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
+    tamper_with_log(&cluster.nodes[tampered], "three", "seven");
+    keep_store_for_a_day(&cluster.nodes[tampered]);
     cluster.nodes[tampered].start().await;
     for node in &cluster.nodes {
         let id = cluster.id(tampered);
@@ -93,28 +87,4 @@ async fn the_verify_command_locates_a_message_that_differs_on_one_replica() {
         })
         .await;
     }
-}
-
-/// Replaces bytes in the entries of a log, with valid checksums, unlike real disk corruption.
-fn tamper_with_log(dir: &Path, from: &[u8], to: &[u8]) {
-    let log = Log::open(dir, LogOptions::default()).expect("a log");
-    let state = log.state();
-    assert_eq!(state.purged, None, "the whole log is there");
-    let mut entries = log.read(state.first, LogIndex::new(u64::MAX), None).expect("readable");
-    drop(log);
-    let mut forged = 0;
-    for (_, payload) in &mut entries {
-        let Some(at) = payload.windows(from.len()).position(|window| window == from) else { continue };
-        let mut bytes = payload.to_vec();
-        bytes[at..at + from.len()].copy_from_slice(to);
-        *payload = bytes.into();
-        forged += 1;
-    }
-    assert_eq!(forged, 1);
-    fs::remove_dir_all(dir).expect("removed");
-    let log = Log::open(dir, LogOptions::default()).expect("a new log");
-    let (done, written) = mpsc::channel();
-    log.append(entries, |result| result.expect("written"));
-    log.save_vote(state.vote.expect("it has voted"), move |result| done.send(result).expect("the receiver waits"));
-    written.recv().expect("it ends").expect("written");
 }

@@ -3,6 +3,7 @@
 mod busy_leader;
 mod clocks;
 mod consistent_reads;
+mod differing_data;
 mod digest;
 mod failover;
 mod forwarded_writes;

@@ -7,6 +7,7 @@ pub(crate) mod backup;
 pub(crate) mod ca;
 pub(crate) mod client_commands;
 pub(crate) mod cluster;
+pub(crate) mod differences;
 pub(crate) mod disk_space;
 #[path = "../../durability/ext4.rs"]
 pub(crate) mod ext4;
