@@ -1,9 +1,10 @@
-//! Checks the nodes' logs for panics and corruption. If a node corrupts its own store, the cluster repairs it, so only
+//! Checks the nodes' logs for panics, corruption and differing data. If a node corrupts its own store, the cluster repairs it, so only
 //! the log shows the bug.
 
 use super::coverage::CoveragePoint;
 use super::testbed::Testbed;
 use super::violation::Violation;
+use crate::support::differences::logged_difference;
 
 /// The texts with which a node logs that it has found damage.
 const DAMAGE_TEXTS: [&str; 3] = ["the checkpoint is lost", "the checkpoint is damaged", "repaired the store"];
@@ -24,6 +25,10 @@ pub(super) fn check(Testbed { cluster, damaged, recorder, .. }: &Testbed) {
             && let Some(line) = log.lines().find(reports_damage)
         {
             recorder.report(Violation::SpontaneousCorruption { node, line: line.to_owned() });
+        }
+
+        if let Some(line) = logged_difference(&cluster.nodes[node]) {
+            recorder.report(Violation::ReportedDifference { node, line });
         }
 
         recorder.cover_if(log.contains("installed a snapshot"), CoveragePoint::SnapshotInstalled);

@@ -91,7 +91,13 @@ pub(super) async fn run_scenario(testbed: &mut Testbed) {
     if let Some(many_topics) = many_topics {
         many_topics.check().await;
     }
+
+    // The logs are searched for false alarms of different data, which means nothing unless the nodes have compared it.
+    let after_faults = testbed.committed_index().await;
     Box::pin(run.finish(testbed)).await;
+    if testbed.cluster.nodes.len() > 1 {
+        testbed.wait_until_compared(after_faults).await;
+    }
 }
 
 impl Run {

@@ -182,6 +182,23 @@ impl Testbed {
         wait_until("all nodes catch up", async || (positions().await?.into_iter().min() >= newest).then_some(())).await;
     }
 
+    /// The index of the newest entry that the first node knows to be committed.
+    pub(super) async fn committed_index(&self) -> u64 {
+        let Cluster { client, nodes, .. } = &self.cluster;
+        wait_until("the commit index", async || client.metric(nodes[0].url(), "repl_raft_committed_index").await).await
+    }
+
+    /// Waits until each node has compared its data with another's by itself, at this entry or a later one.
+    pub(super) async fn wait_until_compared(&self, entry: u64) {
+        for node in &self.cluster.nodes {
+            wait_until("the node compares its data", async || {
+                let compared = self.cluster.client.metric(node.url(), "repl_data_compared_index").await;
+                compared.filter(|compared| *compared >= entry)
+            })
+            .await;
+        }
+    }
+
     /// Discards what was written without an fsync, on all nodes at once. All processes are suspended first, so that no node
     /// acknowledges an fsync that another disk has already lost.
     pub(super) async fn cut_power(&mut self) {

@@ -41,6 +41,8 @@ pub(super) enum Violation {
     Panicked { node: usize, line: String },
     /// A node found corruption in a store that no fault had touched.
     SpontaneousCorruption { node: usize, line: String },
+    /// A node reported that the data of nodes differs, or began to replace its store for that reason.
+    ReportedDifference { node: usize, line: String },
     /// A single node refused to start because one message was corrupt.
     StartFailedOnCorruptMessage { last_line: String },
 
