@@ -24,6 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
 use super::types::{LogId, Proposal, RaftEntry};
+use crate::state::{Command, Entry};
 
 /// The bytes can't be decoded.
 #[derive(Debug, Error)]
@@ -49,6 +50,14 @@ pub(crate) fn default_if_absent<'de, D: Deserializer<'de>, T: Deserialize<'de> +
     field: D,
 ) -> Result<T, D::Error> {
     T::deserialize(field).or_else(|_| Ok(T::default()))
+}
+
+/// The commands in an entry of the log. Raft's own entries have none.
+pub(crate) fn decode_commands(index: u64, bytes: &Bytes) -> io::Result<Vec<Command>> {
+    match decode_entry(index, bytes)?.payload {
+        EntryPayload::Normal(proposal) => Ok(Entry::decode(&proposal.0).map_err(io::Error::other)?.commands),
+        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(Vec::new()),
+    }
 }
 
 const ENTRY_KIND_BLANK: u8 = 0;

@@ -60,6 +60,7 @@ use uuid::Uuid;
 
 pub(crate) use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
+pub(crate) use self::codec::decode_commands;
 pub(crate) use self::disk::backup_origin::BackupOrigin;
 pub(crate) use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};

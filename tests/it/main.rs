@@ -11,6 +11,7 @@
 )]
 
 mod backups;
+mod builds;
 mod chaos;
 mod commands;
 mod disk;

@@ -121,7 +121,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("main", &["cli"]),
-    ("testing", &["text", "config", "storage", "tls", "rpc", "consensus", "cli"]),
+    ("testing", &["domain", "text", "config", "state", "storage", "tls", "rpc", "consensus", "node", "cli"]),
 ];
 
 /// Any module may import it in its tests.

@@ -29,7 +29,11 @@ test-chaos: $(filter $(MAKECMDGOALS),$(TESTS))
 test-balance: test-chaos
 endif
 
-# `make verify-core` leaves out the console, the examples, and the guides for other frameworks and languages.
+# The binary of `make run`.
+RELEASE_PROGRAM = $(abspath $(TARGET))/release/repl
+
+# `make verify-core` leaves out the console, the examples, and most guides. It runs the clients' tests and half of the chaos
+# scenarios with the binary of `make run`.
 ifdef CORE_ONLY
 test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie failover http2 origins rights stalled streams)
 test-guides: ARGS = $(addsuffix .test.js,first-application agents alerts dashboard production proxies runbook webhook)
@@ -91,6 +95,9 @@ client: $(INSTALL)
 build:
 	$(STEP) $(CARGO_TEST) --no-run $(if $(CORE_ONLY),--test it)
 
+release-build:
+	$(STEP) $(CARGO) build --release --locked
+
 old-build: build
 	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
@@ -108,10 +115,15 @@ test test-it test-released-it: export RUST_TEST_THREADS ?= $(shell echo $$((2 * 
 
 test-it: setup build
 	$(STEP) tests/verify/own-network $(TIMED_TEST) --test it -- $(BROKER_TESTS) \
-		--skip guarantees_under_faults --skip rolling_upgrade --skip soak:: $(ARGS)
+		--skip guarantees_under_faults --skip rolling_upgrade --skip soak:: --skip an_optimised_build $(ARGS)
 
 test-chaos: setup build
-	$(STEP) tests/verify/own-network $(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),guarantees_under_faults)
+	$(STEP) tests/verify/own-network $(CHAOS_PROGRAMS) $(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),guarantees_under_faults)
+
+# Another build than that of `make run`: make test-builds PROGRAM=path/to/repl.
+test-builds: build $(if $(PROGRAM),,release-build)
+	$(STEP) env REPL_OPTIMISED_PROGRAM=$(abspath $(or $(PROGRAM),$(RELEASE_PROGRAM))) $(addprefix REPL_BUILDS_SEED=,$(SEED)) \
+		$(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),an_optimised_build)
 
 test-durability: setup build
 	$(STEP) $(TIMED_TEST) --test durability -- $(BROKER_TESTS) $(ARGS)

@@ -45,11 +45,10 @@ pub(super) struct Client {
 impl Client {
     /// Sends a command once.
     pub(super) async fn send(&mut self, command: &Command) -> (NodeId, WriteResult) {
-        let (encoded, text) = (command.encode(), format!("{command:?}"));
         let node = self.any_node();
-        let result = self.net.write(node, encoded).await;
+        let result = self.net.write(node, command.encode()).await;
         if matches!(result, WriteResult::Applied(Ok(_))) {
-            self.recorder.lock().commands.insert(text.chars().take_while(char::is_ascii_alphabetic).collect());
+            self.recorder.lock().commands.insert(command.name().to_owned());
         }
         (node, result)
     }
@@ -89,22 +88,6 @@ impl Client {
 
     pub(super) fn any_node(&mut self) -> NodeId {
         self.rng.choice(self.net.desired_members()).expect("a node")
-    }
-}
-
-/// The names of all commands of the state machine.
-pub(super) fn all_commands() -> BTreeSet<String> {
-    macro_rules! names {
-        ($($name:ident)*) => {{
-            // A new command has to be listed, and then sent.
-            let _ = |command: Command| match command { $(Command::$name { .. } => ()),* };
-            [$(stringify!($name).to_owned()),*].into()
-        }};
-    }
-    names! {
-        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishWithWriterSeq PublishItems
-        PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissingTopics
-        ClearPresence AllocateNodeId Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
     }
 }
 

@@ -47,7 +47,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
-use self::client::{Client, Record, Recorder, all_commands, name};
+use self::client::{Client, Record, Recorder, name};
 use self::ephemerals::{Ephemerals, Fates};
 use self::history::{FaultWindow, StoredState};
 use self::publisher::{Publisher, Source};
@@ -378,7 +378,8 @@ fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
     let repetition = results.remove(0);
     assert_eq!(results[0], repetition, "the same seed, the same history");
     let sent: BTreeSet<String> = results.iter().flat_map(|result| result.commands.clone()).collect();
-    assert_eq!(sent, all_commands(), "every command has succeeded");
+    let all = crate::state::Command::NAMES.iter().map(|&name| name.to_owned());
+    assert_eq!(sent, all.collect(), "every command has succeeded");
     let sum = |count: fn(&RunResult) -> usize| results.iter().map(count).sum::<usize>();
     let (acknowledged, attempts) = (sum(|result| result.acknowledged), sum(|result| result.attempts));
     let (batches, presence_changes) = (sum(|result| result.batches), sum(|result| result.presence_changes));

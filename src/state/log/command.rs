@@ -123,6 +123,28 @@ pub(crate) enum Command {
     SetLimits(Limits),
 }
 
+/// Gives each kind of command a name. The compiler requires a new command to be listed, and the simulation and the
+/// comparison of builds then require it to be sent.
+macro_rules! names {
+    ($($name:ident)*) => {
+        impl Command {
+            pub(crate) const NAMES: &[&str] = &[$(stringify!($name)),*];
+
+            pub(crate) fn name(&self) -> &'static str {
+                match self {
+                    $(Self::$name { .. } => stringify!($name),)*
+                }
+            }
+        }
+    };
+}
+
+names! {
+    CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishWithWriterSeq PublishItems
+    PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissingTopics
+    ClearPresence AllocateNodeId Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
+}
+
 impl Command {
     pub(crate) fn encode(&self) -> EncodedCommand {
         let messages = self.topic_messages().into_iter().flat_map(|(_, messages)| messages);

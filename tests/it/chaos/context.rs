@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
-use jsonwebtoken::{EncodingKey, Header};
 use rustls::RootCertStore;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::history::Clock;
 use super::recorder::Recorder;
 use super::scenario::{Feature, Scenario};
 use super::stalls::ProgressTracker;
-
-pub(super) const TOKEN_SECRET: &str = "the-secret-of-tokens-that-only-tests-use";
+use crate::support::tokens;
 
 #[derive(Clone, Debug)]
 pub(super) struct Context {
@@ -33,20 +31,9 @@ pub(super) fn backend_token(scenario: &Scenario) -> Option<String> {
         permissions["lift"] = true.into();
     }
 
-    scenario.has(Feature::Revocations).then(|| token("backend", &permissions))
+    scenario.has(Feature::Revocations).then(|| tokens::sign("backend", &permissions))
 }
 
 pub(super) fn user_token(user: &str) -> String {
-    token(user, &json!({ "subscribe": ["**"] }))
-}
-
-fn token(subject: &str, permissions: &Value) -> String {
-    let now = jiff::Timestamp::now().as_second();
-    let claims = json!({ "sub": subject, "iat": now, "exp": now + 3600, "repl": permissions });
-    jsonwebtoken::encode(
-        &Header::default(),
-        &claims,
-        &EncodingKey::from_secret(TOKEN_SECRET.as_bytes()).expect("a key"),
-    )
-    .expect("signed")
+    tokens::sign(user, &json!({ "subscribe": ["**"] }))
 }

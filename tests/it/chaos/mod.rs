@@ -24,6 +24,7 @@
 //! | `REPL_CHAOS_SEED` | The seed of the search, or of the rolling upgrade. |
 //! | `REPL_CHAOS_SEARCH` | Runs at least this many scenarios, and more until every [coverage] point has been reached. |
 //! | `REPL_CHAOS_PROGRAM` | Another build of `repl` to test. |
+//! | `REPL_CHAOS_SECOND_PROGRAM` | A build that runs every second scenario. |
 
 mod backup;
 mod checker;
@@ -88,7 +89,10 @@ fn a_cluster_keeps_its_guarantees_under_faults() {
         (_, None) => Plan::Fixed,
     };
 
-    let report = run_all(&plan, &program_under_test());
+    let mut programs = vec![program_under_test()];
+    programs.extend(env::var_os("REPL_CHAOS_SECOND_PROGRAM").map(PathBuf::from));
+
+    let report = run_all(&plan, &programs);
     print_progress(&report.summary);
     assert!(report.failures.is_empty(), "\n{}", report.failures.join("\n"));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::panic::AssertUnwindSafe;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -72,12 +72,14 @@ struct Totals {
     failures: Vec<String>,
 }
 
-pub(super) fn run_all(plan: &Plan, program: &Path) -> Report {
+/// The scenarios take turns among the `programs`.
+pub(super) fn run_all(plan: &Plan, programs: &[PathBuf]) -> Report {
     let totals = Mutex::new(Totals::default());
     let begun = Instant::now();
     let next = || totals.lock().next(plan, begun.elapsed());
     let work = || {
         while let Some((number, scenario)) = next() {
+            let program = &programs[number % programs.len()];
             let runtime = Builder::new_current_thread().enable_all().build();
             let (recording, failure) = runtime.expect("a runtime").block_on(run_one(scenario, program));
             totals.lock().add(number, recording, failure);
@@ -143,8 +145,9 @@ pub(super) fn describe_failure(testbed: &mut Testbed) -> Option<String> {
     let seed = scenario.seed;
     let shown = violations.iter().take(VIOLATIONS_SHOWN).map(show).collect::<String>();
     Some(format!(
-        "scenario {seed} FAILED, with {count} violations\n{scenario}\n{shown}  kept:     {}\n  again:    make chaos WORLDS={seed}",
-        directory.display()
+        "scenario {seed} FAILED, with {count} violations\n{scenario}\n{shown}  kept:     {}\n  again:    make chaos WORLDS={seed} PROGRAM={}",
+        directory.display(),
+        testbed.program.display()
     ))
 }
 

@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::churn::DELETED_PATTERN;
-use super::context::{Context, TOKEN_SECRET, backend_token};
+use super::context::{Context, backend_token};
 use super::fault::Fault;
 use super::history::{self, Clock, StoredState};
 use super::recorder::Recorder;
@@ -26,6 +26,7 @@ use crate::support::cluster::{
     Client, Cluster, ClusterView, FsyncFaults, Message, Network, Node, Postgres, hub, wait_until,
 };
 use crate::support::ext4::{Ext4, PowerSwitch};
+use crate::support::tokens;
 
 /// The largest size that a fault grows the cluster to.
 pub(super) const NODES_MAX: usize = 5;
@@ -72,7 +73,7 @@ impl Testbed {
         }
 
         if scenario.has(Feature::Revocations) {
-            fs::write(cluster.path("token-secret"), TOKEN_SECRET).expect("written");
+            fs::write(cluster.path("token-secret"), tokens::SECRET).expect("written");
             add_file_flag("--token-secret-file", &cluster.path("token-secret"));
         }
 

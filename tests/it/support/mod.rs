@@ -19,4 +19,5 @@ pub(crate) mod program;
 pub(crate) mod repository;
 pub(crate) mod store;
 pub(crate) mod terminal;
+pub(crate) mod tokens;
 pub(crate) mod topics;
