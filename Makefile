@@ -79,7 +79,7 @@ test-machine: $(if $(PROGRAM),,build) $(if $(OLD_PROGRAM),,old-build) ## Run the
 # Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-chaos or test-balance, which need idle cores.
 TIMES ?= 3
 
-repeat: STEPS = $(filter-out old-build old-clients test-doc $(RELEASED_TESTS),$(TESTS))
+repeat: STEPS = $(filter-out release-build old-build old-clients test-doc $(RELEASED_TESTS),$(TESTS))
 repeat: ## Run each suite three times on busy cores, and count failures by test (STEPS="…" and TIMES=… choose)
 	@tests/verify/repeat "$(TIMES)" $(STEPS)
 
@@ -112,11 +112,17 @@ PACKAGES ?= $(TARGET)/packages
 COMPILERS = $(foreach arch,x86_64 aarch64,$(if $(shell command -v $(arch)-linux-gnu-gcc),$(arch)))
 CROSS = $(if $(PROGRAM)$(filter no,$(STATIC)),,$(filter-out $(shell uname -m),$(COMPILERS)))
 CROSS_PROGRAM = $(if $(CROSS),$(TARGET)/$(CROSS)-unknown-linux-gnu/dist/repl)
+NATIVE_PROGRAM = $(or $(PROGRAM),$(TARGET)/dist/repl)
 
+# Each program that this machine can run must first behave like the tests' build.
 packages: ## Write a release to target/packages: the program for tar, Debian, Docker, npm and pip; clients; checksums
 	$(if $(PROGRAM),,deploy/packages/$(if $(filter no,$(PGO)),compile,compile-pgo))
 	$(if $(CROSS),deploy/packages/compile $(CROSS))
-	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)" $(if $(CROSS_PROGRAM),"$(CROSS_PROGRAM)")
+ifneq ($(COMPARE),no)
+	$(MAKE) test-builds PROGRAM="$(NATIVE_PROGRAM)"
+	$(if $(CROSS_PROGRAM),if "$(CROSS_PROGRAM)" --version >/dev/null 2>&1; then $(MAKE) test-builds PROGRAM="$(CROSS_PROGRAM)"; fi)
+endif
+	deploy/packages/assemble "$(NATIVE_PROGRAM)" "$(PACKAGES)" $(if $(CROSS_PROGRAM),"$(CROSS_PROGRAM)")
 
 # Without the cross build: make arm64 CROSS= CROSS_PROGRAM=path/to/repl.
 arm64: CROSS = aarch64

@@ -58,7 +58,7 @@ export function newClone() {
  */
 export function makePackages(checkout, variables = '') {
   const folder = newFolder()
-  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder} ${variables}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0', GZIP: '-1'})
+  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder} COMPARE=no ${variables}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0', GZIP: '-1'})
   return folder
 }
 
