@@ -38,8 +38,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/toolchain
       - run: make setup
-      # No other test runs a fully optimised build, which the compiler may get wrong.
-      - run: cargo build --release --locked --bin repl
+      - run: make release-build
       - run: make chaos SEED="$GITHUB_RUN_NUMBER" PROGRAM=target/release/repl
       - run: make client-chaos SEED="$GITHUB_RUN_NUMBER"
         if: ${{ !cancelled() }}

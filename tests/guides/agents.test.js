@@ -10,7 +10,7 @@ import {startAgents} from './support/agents.js'
 import {Chat} from './support/chat.js'
 import {TIMEOUT_MS as timeout} from './support/workspace.js'
 
-const {CORE_ONLY, NO_PACKAGES, NO_SDKS} = process.env
+const {NO_PACKAGES, NO_SDKS} = process.env
 
 /** Each step lasts until the model's answer with that number has ended. The first word of a question selects tools. */
 const CONVERSATION = [
@@ -29,7 +29,7 @@ const OFFLINE_MS = 30_000
 
 /** Faults of one page. Each strikes at every point of the conversation, unless it takes so long that it names some. */
 const PAGE_FAULTS = [
-  {name: 'cut connections', isCore: true, strike: cut},
+  {name: 'cut connections', strike: cut},
   {name: 'reloads', strike: ({page}) => page.reload()},
   {name: 'remounts', points: ['after answer 3', 'within pay', 'within answer 6'], strike: ({page}) => page.evaluate(() => void window.remount())},
   {name: 'silent connections', points: ['after answer 3', 'within answer 6'], strike: ({network}) => network.fallSilent()},
@@ -71,131 +71,128 @@ test('a conversation through repl', {skip: noBrowser || NO_PACKAGES || NO_SDKS, 
   }
 
   await t.test('is the same', {concurrency: true}, async (t) => {
-    const faults = PAGE_FAULTS.filter(({isCore}) => isCore || !CORE_ONLY)
-    await Promise.all(faults.map(({name, strike, points}) =>
+    await Promise.all(PAGE_FAULTS.map(({name, strike, points}) =>
       testEach(t, `with ${name}`, (t, framework) => compare(t, framework, strike, points))))
   })
 
-  if (!CORE_ONLY) {
-    let leader
-    const killLeader = barrier(frameworks.length, async () => {
-      await leader?.run()
-      leader = await until('a leader', () => leaderOf(nodes))
-      await leader.kill()
-    })
-    await testEach(t, 'is the same with killed leaders', (t, framework) =>
-      compare(t, framework, killLeader, ['after answer 3', 'within answer 6']))
+  let leader
+  const killLeader = barrier(frameworks.length, async () => {
     await leader?.run()
+    leader = await until('a leader', () => leaderOf(nodes))
+    await leader.kill()
+  })
+  await testEach(t, 'is the same with killed leaders', (t, framework) =>
+    compare(t, framework, killLeader, ['after answer 3', 'within answer 6']))
+  await leader?.run()
 
-    const stopBackends = barrier(frameworks.length, () => Promise.all(firstBackends.map((backend) => backend.beginGracefulStop())))
-    await testEach(t, 'is the same if the backend of a run stops gracefully, while its reader is elsewhere', (t, framework) =>
-      compare(t, framework, (chat) => stopBackends(moveReader(chat, framework)), ['within pay']))
-    await Promise.all(firstBackends.map(({terminal}) => terminal.waitForExit()))
-    await Promise.all(firstBackends.map((backend) => backend.run()))
+  const stopBackends = barrier(frameworks.length, () => Promise.all(firstBackends.map((backend) => backend.beginGracefulStop())))
+  await testEach(t, 'is the same if the backend of a run stops gracefully, while its reader is elsewhere', (t, framework) =>
+    compare(t, framework, (chat) => stopBackends(moveReader(chat, framework)), ['within pay']))
+  await Promise.all(firstBackends.map(({terminal}) => terminal.waitForExit()))
+  await Promise.all(firstBackends.map((backend) => backend.run()))
 
-    for (const point of ['before answer 1', 'within pay', 'within answer 2']) {
-      await testEach(t, `stops ${point} without an error, stays stopped after a reload, and answers the next question`, async (t, framework) => {
-        const chat = await open(t, framework)
-        const response = await payUpTo(chat, point)
-        const before = [chat.requests.length, chat.toolCalls.length, chat.posted.size]
-
-        // Only the broker can tell the first backend of the stop.
-        moveReader(chat, framework)
-        await Promise.all([once(response, 'close'), chat.act('stop')])
-        const isIdle = ({isBusy}) => !isBusy
-        await chat.untilShown('', isIdle)
-        await dropSavedEvents(chat)
-        await Promise.all([chat.page.waitForEvent('response', (reply) => reply.url().includes('/answers/')), chat.page.reload()])
-        await chat.untilShown(point === 'before answer 1' ? '' : 'begin 1.', isIdle)
-        assert.deepEqual([chat.requests.length, chat.toolCalls.length, chat.posted.size], before)
-
-        chat.onPoint = () => {}
-        await chat.ask('Thanks')
-        await chat.untilShown(`end ${before[0] + 1}.`, isIdle)
-        assert.equal(chat.toolCalls.length, before[1])
-        const isInterrupted = point === 'within pay' && framework.name === 'the AI SDK'
-        if (isInterrupted) assert.match(JSON.stringify(chat.requests.at(-1)), /The tool may have run/)
-      })
-    }
-
-    await testEach(t, "stops at the framework's own call", async (t, framework) => {
+  for (const point of ['before answer 1', 'within pay', 'within answer 2']) {
+    await testEach(t, `stops ${point} without an error, stays stopped after a reload, and answers the next question`, async (t, framework) => {
       const chat = await open(t, framework)
-      const tool = await payUpTo(chat, 'within pay')
-      const hasAbort = await chat.page.evaluate(() => 'abort' in window.driver)
-      await Promise.all([once(tool, 'close'), chat.act(hasAbort ? 'abort' : 'stop')])
-    })
+      const response = await payUpTo(chat, point)
+      const before = [chat.requests.length, chat.toolCalls.length, chat.posted.size]
 
-    await t.test("stops the run that TanStack AI's reload() replaces", async (t) => {
-      const chat = await open(t, frameworks.find(({name}) => name === 'TanStack AI'))
-      const answer = await payUpTo(chat, 'within answer 1')
-      await Promise.all([once(answer, 'close'), chat.act('regenerate')])
-      await chat.untilShown('end 2.')
-    })
+      // Only the broker can tell the first backend of the stop.
+      moveReader(chat, framework)
+      await Promise.all([once(response, 'close'), chat.act('stop')])
+      const isIdle = ({isBusy}) => !isBusy
+      await chat.untilShown('', isIdle)
+      await dropSavedEvents(chat)
+      await Promise.all([chat.page.waitForEvent('response', (reply) => reply.url().includes('/answers/')), chat.page.reload()])
+      await chat.untilShown(point === 'before answer 1' ? '' : 'begin 1.', isIdle)
+      assert.deepEqual([chat.requests.length, chat.toolCalls.length, chat.posted.size], before)
 
-    await testEach(t, 'pays once if two tabs approve, and continues in the second if the first is closed', async (t, framework) => {
-      const chat = await open(t, framework)
-      await chat.ask('Pay')
-      await chat.untilShown('end 1.', asksApproval)
-      const tab = await chat.openTab()
-      await tab.untilShown('end 1.', asksApproval)
-
-      const paying = pauseAt(chat, 'within pay')
-      await Promise.all([chat.act('approve', true), tab.act('approve', true), paying])
-      await chat.page.close()
-      chat.proceed()
-      await tab.untilShown('end 2.', ({isBusy}) => !isBusy)
-      assert.deepEqual([chat.toolCalls, chat.requests.length], [['pay'], 2])
-    })
-
-    await testEach(t, 'answers a question that exceeds the storage, and restores no older chat', async (t, framework) => {
-      const chat = await open(t, framework)
-      await chat.ask('Hello')
-      await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
-      await chat.page.evaluate(() => (sessionStorage.filler = 'x'.repeat(5 * 2 ** 20 - 50_000)))
-      await chat.ask(`Look at ${'x'.repeat(100_000)}`)
-      await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+      chat.onPoint = () => {}
       await chat.ask('Thanks')
-      await chat.untilShown('end 3.', ({isBusy}) => !isBusy)
-      assert.doesNotMatch(await chat.page.evaluate(() => sessionStorage['repl.run:/answers']), /Hello/)
+      await chat.untilShown(`end ${before[0] + 1}.`, isIdle)
+      assert.equal(chat.toolCalls.length, before[1])
+      const isInterrupted = point === 'within pay' && framework.name === 'the AI SDK'
+      if (isInterrupted) assert.match(JSON.stringify(chat.requests.at(-1)), /The tool may have run/)
     })
-
-    await testEach(t, "isn't shown to the next user of the tab", async (t, framework) => {
-      const chat = await open(t, framework)
-      await chat.ask('Hello')
-      await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
-      await chat.page.evaluate(() => (sessionStorage.user = 'bob'))
-      await chat.page.reload()
-      await until('the erasure', () => chat.page.evaluate(() => sessionStorage['repl.run:/answers'] === 'null'))
-      assert.deepEqual((await chat.untilShown('')).messages, [])
-    })
-
-    await run("repl policy set 'answers:*' --auto-create true --end-after 30s").waitForSuccess()
-    // This topic is younger than the runs' last events, and ends after the same time.
-    const outlastIdleTime = barrier(frameworks.length, () => run('repl pub answers:idle 1\nrepl sub answers:idle --from earliest').waitForExit())
-    await testEach(t, 'outlasts the idle time of its topic within a tool', async (t, framework) => {
-      const chat = await open(t, framework)
-      await payUpTo(chat, 'within pay')
-      await outlastIdleTime()
-      chat.proceed()
-      await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
-    })
-    await run("repl policy set 'answers:*' --auto-create true --end-after 30m").waitForSuccess()
-
-    const failures = {
-      "the model's connection breaks": (response) => response.destroy(),
-      'the model reports an error': (response) => response.end('data: {"error": {"message": "Overloaded"}}\n\n'),
-    }
-    for (const [name, fail] of Object.entries(failures)) {
-      await testEach(t, `shows its text and an error if ${name}`, async (t, framework) => {
-        const chat = await open(t, framework)
-        fail(await payUpTo(chat, 'within answer 1'))
-        const {text} = await chat.until('an error', ({error}) => error)
-        assert.match(text, /begin 1\./)
-        assert.equal(chat.requests.length, 1)
-      })
-    }
-    await until("the log of LangGraph's failure", () => /the run 'answers:demo.*' has failed/.test(firstBackends.at(-1).terminal.output))
   }
+
+  await testEach(t, "stops at the framework's own call", async (t, framework) => {
+    const chat = await open(t, framework)
+    const tool = await payUpTo(chat, 'within pay')
+    const hasAbort = await chat.page.evaluate(() => 'abort' in window.driver)
+    await Promise.all([once(tool, 'close'), chat.act(hasAbort ? 'abort' : 'stop')])
+  })
+
+  await t.test("stops the run that TanStack AI's reload() replaces", async (t) => {
+    const chat = await open(t, frameworks.find(({name}) => name === 'TanStack AI'))
+    const answer = await payUpTo(chat, 'within answer 1')
+    await Promise.all([once(answer, 'close'), chat.act('regenerate')])
+    await chat.untilShown('end 2.')
+  })
+
+  await testEach(t, 'pays once if two tabs approve, and continues in the second if the first is closed', async (t, framework) => {
+    const chat = await open(t, framework)
+    await chat.ask('Pay')
+    await chat.untilShown('end 1.', asksApproval)
+    const tab = await chat.openTab()
+    await tab.untilShown('end 1.', asksApproval)
+
+    const paying = pauseAt(chat, 'within pay')
+    await Promise.all([chat.act('approve', true), tab.act('approve', true), paying])
+    await chat.page.close()
+    chat.proceed()
+    await tab.untilShown('end 2.', ({isBusy}) => !isBusy)
+    assert.deepEqual([chat.toolCalls, chat.requests.length], [['pay'], 2])
+  })
+
+  await testEach(t, 'answers a question that exceeds the storage, and restores no older chat', async (t, framework) => {
+    const chat = await open(t, framework)
+    await chat.ask('Hello')
+    await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
+    await chat.page.evaluate(() => (sessionStorage.filler = 'x'.repeat(5 * 2 ** 20 - 50_000)))
+    await chat.ask(`Look at ${'x'.repeat(100_000)}`)
+    await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+    await chat.ask('Thanks')
+    await chat.untilShown('end 3.', ({isBusy}) => !isBusy)
+    assert.doesNotMatch(await chat.page.evaluate(() => sessionStorage['repl.run:/answers']), /Hello/)
+  })
+
+  await testEach(t, "isn't shown to the next user of the tab", async (t, framework) => {
+    const chat = await open(t, framework)
+    await chat.ask('Hello')
+    await chat.untilShown('end 1.', ({isBusy}) => !isBusy)
+    await chat.page.evaluate(() => (sessionStorage.user = 'bob'))
+    await chat.page.reload()
+    await until('the erasure', () => chat.page.evaluate(() => sessionStorage['repl.run:/answers'] === 'null'))
+    assert.deepEqual((await chat.untilShown('')).messages, [])
+  })
+
+  await run("repl policy set 'answers:*' --auto-create true --end-after 30s").waitForSuccess()
+  // This topic is younger than the runs' last events, and ends after the same time.
+  const outlastIdleTime = barrier(frameworks.length, () => run('repl pub answers:idle 1\nrepl sub answers:idle --from earliest').waitForExit())
+  await testEach(t, 'outlasts the idle time of its topic within a tool', async (t, framework) => {
+    const chat = await open(t, framework)
+    await payUpTo(chat, 'within pay')
+    await outlastIdleTime()
+    chat.proceed()
+    await chat.untilShown('end 2.', ({isBusy}) => !isBusy)
+  })
+  await run("repl policy set 'answers:*' --auto-create true --end-after 30m").waitForSuccess()
+
+  const failures = {
+    "the model's connection breaks": (response) => response.destroy(),
+    'the model reports an error': (response) => response.end('data: {"error": {"message": "Overloaded"}}\n\n'),
+  }
+  for (const [name, fail] of Object.entries(failures)) {
+    await testEach(t, `shows its text and an error if ${name}`, async (t, framework) => {
+      const chat = await open(t, framework)
+      fail(await payUpTo(chat, 'within answer 1'))
+      const {text} = await chat.until('an error', ({error}) => error)
+      assert.match(text, /begin 1\./)
+      assert.equal(chat.requests.length, 1)
+    })
+  }
+  await until("the log of LangGraph's failure", () => /the run 'answers:demo.*' has failed/.test(firstBackends.at(-1).terminal.output))
 
   await testEach(t, "can't be read or stopped by another user", async (t, framework) => {
     const chat = await open(t, framework)

@@ -315,7 +315,7 @@ test('each test that needs more than Rust runs the whole setup, once', () => {
     assert.deepEqual(setupsOf('IN_ORDER=1', ...stepsOf(target)), ['tests/verify/setup'], target)
   }
 
-  const needOnlyRust = ['test-unit', 'test-doc', 'test-leaks', 'test-released-it']
+  const needOnlyRust = ['test-unit', 'test-doc', 'test-leaks', 'test-builds', 'test-released-it']
   const tests = stepsOf('verify').filter((step) => step.startsWith('test-') && !needOnlyRust.includes(step))
   for (const target of [...tests, 'macos', 'arm64', 'client-model']) {
     assert.deepEqual(setupsOf(target), ['tests/verify/setup'], target)

@@ -2,17 +2,16 @@
 
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
 QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python check-go
-CRATE_CHECKS := check-lints check-docs
-CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
-CORE_TESTS := test-it test-client old-build old-clients test-python test-browser test-guides test-durability test-upgrade \
-	test-go test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
+CHECKS := $(QUICK_CHECKS) check-lints
+CORE_TESTS := test-it release-build test-client old-build old-clients test-python test-browser test-guides test-durability \
+	test-upgrade test-builds test-go test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
 TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
-STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
+STEPS := setup client $(CHECKS) check-docs build $(TESTS) test-chaos test-balance
 .PHONY: linters $(STEPS)
 
 # The step that installs the checks' tools. `setup` includes `linters`, and the two must not write to the same folders at once.
-INSTALL := $(if $(filter-out linters client providers $(CHECKS),$(MAKECMDGOALS)),setup,linters)
+INSTALL := $(if $(filter-out linters client providers $(CHECKS) check-docs,$(MAKECMDGOALS)),setup,linters)
 
 # `all` and `repeat` set it to a wrapper that records the step.
 STEP :=
@@ -21,7 +20,7 @@ STEP :=
 ifdef IN_ORDER
 check-lints: check-format check-text check-pages
 check-docs: check-lints
-build $(TESTS): $(filter $(MAKECMDGOALS),$(CHECKS))
+build $(TESTS): $(filter $(MAKECMDGOALS),$(CHECKS) check-docs)
 # Otherwise make would pass over test-client, the longest step, and run it last.
 build: client
 # These two need the cores for themselves.
@@ -36,7 +35,10 @@ RELEASE_PROGRAM = $(abspath $(TARGET))/release/repl
 # scenarios with the binary of `make run`.
 ifdef CORE_ONLY
 test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie failover http2 origins rights stalled streams)
-test-guides: ARGS = $(addsuffix .test.js,first-application agents alerts dashboard production proxies runbook webhook)
+test-guides: ARGS = $(addsuffix .test.js,first-application alerts dashboard proxies webhook)
+test-client test-python test-go test-chaos: release-build
+CLIENTS_PROGRAM = env PROGRAM=$(or $(PROGRAM),$(RELEASE_PROGRAM))
+CHAOS_PROGRAMS = env REPL_CHAOS_SECOND_PROGRAM=$(RELEASE_PROGRAM)
 endif
 
 # One build for `make start`, `make test` and all steps, so that a test that has failed runs again without compiling. Incremental compilation and line
@@ -154,13 +156,13 @@ test-checks: setup
 	$(STEP) tests/verify/run $(ARGS)
 
 test-client: client build
-	$(STEP) clients/ts/run $(ARGS)
+	$(STEP) $(CLIENTS_PROGRAM) clients/ts/run $(ARGS)
 
 test-python: setup build
-	$(STEP) clients/python/run $(ARGS)
+	$(STEP) $(CLIENTS_PROGRAM) clients/python/run $(ARGS)
 
 test-go: setup build
-	$(STEP) clients/go/run $(ARGS)
+	$(STEP) $(CLIENTS_PROGRAM) clients/go/run $(ARGS)
 
 test-balance: client build
 	$(STEP) tests/browser/run balance.test.js
