@@ -15,11 +15,22 @@ use crate::state::topics::tombstones::DeletedTopicPositions;
 impl Machine {
     /// Lowers each last position of a deleted topic to the position of its deletion. The next checkpoint stores that.
     pub(super) fn correct_deleted_topic_positions(&mut self) {
-        // The bound for the topics whose tombstones were dropped.
-        let dropped_up_to = self.tombstones.dropped_deletions_up_to.unwrap_or(self.position);
-        let correction = |positions: DeletedTopicPositions| {
-            let bound = positions.deletion_position.unwrap_or(dropped_up_to);
-            (positions.last_position > bound).then_some(bound)
+        let newest = self.position;
+        let dropped = &mut self.tombstones.dropped;
+        dropped.up_to = dropped.up_to.min(newest);
+
+        // Without a tombstone, the time of a deletion is unknown, so only a position in the future is certainly wrong. Its
+        // replacement doesn't depend on when the node took its checkpoint, so nodes usually get the same.
+        let dropped_up_to = self.tombstones.dropped_deletions_up_to.unwrap_or(newest).max(dropped.up_to);
+        for (_, last_position) in Arc::make_mut(&mut dropped.summaries) {
+            if *last_position > newest {
+                *last_position = dropped_up_to;
+            }
+        }
+
+        let correction = |DeletedTopicPositions { last_position, deletion_position }| match deletion_position {
+            Some(deleted_at) => (last_position > deleted_at).then_some(deleted_at),
+            None => (last_position > newest).then_some(dropped_up_to),
         };
 
         let tombstones = self.tombstones.rows.iter();
@@ -33,12 +44,6 @@ impl Machine {
             topics.filter_map(|topic| Some((topic.id, correction(topic.predecessor_positions())?))).collect();
         for (id, bound) in wrong {
             self.topics.change(id, |topic| topic.predecessor_position = bound);
-        }
-
-        let dropped = &mut self.tombstones.dropped;
-        dropped.up_to = dropped.up_to.min(dropped_up_to);
-        for (_, last_position) in Arc::make_mut(&mut dropped.summaries) {
-            *last_position = dropped_up_to.min(*last_position);
         }
     }
 }

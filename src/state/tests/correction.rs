@@ -67,3 +67,17 @@ fn nodes_with_different_addresses_store_the_same_rows_at_their_next_checkpoint()
     });
     assert!(one == other);
 }
+
+#[test]
+fn the_bound_for_topics_that_were_lost_to_damage_is_not_lowered() {
+    let mut replica = Replica::default();
+    replica.apply(&entry_at(1, publish_and_delete("older").into()));
+    replica.apply(&entry_at(1, vec![publish("other"), publish("other")]));
+    // A salvage does this, since it doesn't know the name of a lost topic.
+    replica.machine.tombstones.dropped.up_to = replica.machine.position();
+    replica.apply(&entry_at(1, vec![publish("lost")]));
+    replica.checkpoint();
+
+    let restored = restore(replica.rows.clone()).expect("the rows of a checkpoint");
+    assert_eq!(restored.digest(), replica.machine.digest());
+}
