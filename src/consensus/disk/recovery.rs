@@ -167,7 +167,7 @@ pub(crate) async fn recover(
     }
 
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
-    let replacement = StoreReplacement::new(state_dir, incoming_dir, recovery.purged);
+    let replacement = StoreReplacement::new(&recovery.log, state_dir, incoming_dir, recovery.purged);
     let restore = async || Ok(replacement.restore_from_any_peer(peers, addresses).await?);
     match Box::pin(wait_for_space(lacks_space, restore)).await? {
         Some(store) => {

@@ -5,6 +5,7 @@
 //! it is complete.
 
 use std::error::Error;
+use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -15,10 +16,11 @@ use super::disk_space::{DiskSpace, with_import_overhead};
 use super::log_storage::write_and_flush;
 use super::recovery::{encode_purge_point, last_purged_id};
 use super::snapshot::{self, SnapshotError, SnapshotSource};
-use crate::consensus::Consensus;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire::OpenSnapshot;
 use crate::consensus::types::LogId;
+use crate::consensus::{Consensus, codec};
+use crate::domain::LogIndex;
 use crate::rpc::{Channel, Peer};
 use crate::storage::{DataDir, DataDirError, Log, SetAside, Store, StoreError};
 use crate::task;
@@ -58,7 +60,7 @@ impl StoreSources {
         dir.mark_store_replaced()?;
         match self.try_replace_store(log, dir, peers).await {
             Ok(()) => info!("replaced the store whose data differed"),
-            Err(error) => warn!(error = &error as &dyn Error, "can't replace the store whose data differs; keeping it"),
+            Err(error) => warn!(error = &error as &dyn Error, "can't replace the store whose data differs"),
         }
         dir.remove_new_store();
         Ok(())
@@ -67,7 +69,8 @@ impl StoreSources {
     async fn try_replace_store(&self, log: &Log, dir: &DataDir, peers: &Peers) -> Result<(), SnapshotError> {
         let new_dir = dir.new_state_dir();
         let incoming_dir = dir.incoming_dir();
-        let replacement = StoreReplacement::new(&new_dir, &incoming_dir, last_purged_id(log)?.max(Some(self.applied)));
+        let replacement =
+            StoreReplacement::new(log, &new_dir, &incoming_dir, last_purged_id(log)?.max(Some(self.applied)));
         let store = replacement.restore_from_any_peer(peers, &self.addresses).await?.ok_or(SnapshotError::NoOffer)?;
         drop(replacement);
 
@@ -87,6 +90,7 @@ impl StoreSources {
 
 /// Builds a store from the snapshot of another node.
 pub(super) struct StoreReplacement<'a> {
+    log: &'a Log,
     /// The directory of the new store. A store that is already there is set aside.
     dir: &'a Path,
     incoming_dir: &'a Path,
@@ -98,8 +102,8 @@ pub(super) struct StoreReplacement<'a> {
 }
 
 impl<'a> StoreReplacement<'a> {
-    pub(super) fn new(dir: &'a Path, incoming_dir: &'a Path, min_id: Option<LogId>) -> Self {
-        Self { dir, incoming_dir, min_id, store: OnceLock::new(), space: DiskSpace::default() }
+    pub(super) fn new(log: &'a Log, dir: &'a Path, incoming_dir: &'a Path, min_id: Option<LogId>) -> Self {
+        Self { log, dir, incoming_dir, min_id, store: OnceLock::new(), space: DiskSpace::default() }
     }
 
     /// Asks the nodes in turn for a snapshot, and returns the restored store. Returns `None` if no node provides a
@@ -131,6 +135,9 @@ impl<'a> StoreReplacement<'a> {
 
         let source = SnapshotSource::new(source.clone());
         let received = snapshot::receive(&source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
+        if let Some(committed) = offer.meta.last_log_id {
+            drop_overwritten_entries(self.log, committed).await?;
+        }
         Ok(received.replace_store_rows(self.store()?).await?)
     }
 
@@ -148,6 +155,19 @@ impl<'a> StoreReplacement<'a> {
     }
 }
 
+/// Removes the end of the log if a later leader has committed another entry in its place. That end can never be
+/// committed, and openraft refuses to start with a store that contradicts it.
+async fn drop_overwritten_entries(log: &Log, committed: LogId) -> io::Result<()> {
+    let index = LogIndex::new(committed.index);
+    let read = log.read(index, index.next(), None).map_err(io::Error::other)?;
+    if let Some((_, own)) = read.first()
+        && codec::decode_entry(committed.index, own)?.log_id < committed
+    {
+        write_and_flush(|done| log.truncate_from(index, done)).await?;
+    }
+    Ok(())
+}
+
 /// Creates an empty store. An existing store is first set aside, where an operator can examine it.
 pub(super) fn empty_store(dir: &Path) -> Result<Store, StoreError> {
     if !Store::is_blank(dir) {
@@ -159,9 +179,27 @@ pub(super) fn empty_store(dir: &Path) -> Result<Store, StoreError> {
 
 #[cfg(test)]
 mod tests {
+    use openraft::EntryPayload;
+
     use super::*;
+    use crate::consensus::types::RaftEntry;
     use crate::rpc::Endpoint;
     use crate::storage::{Change, LogOptions};
+
+    #[tokio::test]
+    async fn only_entries_that_a_snapshot_has_overwritten_are_removed_from_the_log() {
+        let id = |term: u64, index| LogId { leader_id: term.into(), index };
+        for (snapshot, last) in [(id(1, 2), 3), (id(2, 4), 3), (id(2, 3), 2), (id(2, 2), 1)] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let log = Log::open(dir.path(), LogOptions::default()).expect("an empty log");
+            let entry = |index| codec::encode_entry(&RaftEntry { log_id: id(1, index), payload: EntryPayload::Blank });
+            let entries = (1..=3).map(|index| (LogIndex::new(index), entry(index))).collect();
+            write_and_flush(|done| log.append(entries, done)).await.expect("written");
+
+            drop_overwritten_entries(&log, snapshot).await.expect("no error");
+            assert_eq!(log.state().last(), Some(LogIndex::new(last)), "{snapshot}");
+        }
+    }
 
     #[tokio::test]
     async fn a_store_that_differs_is_kept_if_no_node_sends_a_snapshot() {
