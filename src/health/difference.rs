@@ -29,14 +29,15 @@ impl Finding {
     pub(crate) fn data_is_wrong(node: NodeId, right: NodeId, obstacle: Option<ReplacementObstacle>) -> Self {
         let text = format!("The data of node {node} differs from that of node {right}, which is taken to be right.");
         let advice = match obstacle {
-            None => format!("Node {node} now replaces its store. Check its memory and its disk."),
+            None => format!("Node {node} begins to replace its store within seconds. Check its memory and its disk."),
             Some(ReplacementObstacle::OtherRelease(other)) => {
                 format!("It keeps serving, since node {other} runs another release. Finish the upgrade.")
             }
-            Some(ReplacementObstacle::TriedRecently) => format!(
+            Some(ReplacementObstacle::TriedRecently) => {
                 "It keeps serving, since it has tried to replace its store within the last day. Check its log, its \
-                 memory and its disk, and run `repl cluster verify --keep {right}`."
-            ),
+                 memory and its disk, and choose the node to keep with `repl cluster verify --keep NODE`."
+                    .to_owned()
+            }
             Some(ReplacementObstacle::NoRoom) => {
                 "It keeps serving, and replaces its store once its disk has room for a second one.".to_owned()
             }

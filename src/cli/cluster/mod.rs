@@ -32,7 +32,7 @@ pub(super) fn command() -> Command {
         .subcommand(Command::new("status").about("Show the nodes and their state"))
         .subcommand(
             Command::new("verify").about("Check that all nodes have the same data").arg(
-                node("Keep the data of this node: each node that differs replaces its store with a copy, in turn")
+                node("Keep the data of the node with this id: each node that differs replaces its store with a copy, in turn")
                     .long("keep"),
             ),
         )

@@ -27,8 +27,12 @@ use crate::health::{Finding, ReplacementObstacle};
 /// The least time between two attempts of a node to replace its store by itself.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// For how long a node announces that it will replace its store. Meanwhile, a busy cluster takes another sample, and the
-/// other nodes hear of the intention.
+/// How long an operator's choice lasts if the voters don't come to agree, as when one is down. It must not decide a
+/// later difference.
+const CHOICE_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// For how long nothing may speak against replacing the store. Meanwhile, a busy cluster takes another sample, the other
+/// nodes hear of the intention, and a rolling restart stops its next node.
 const ANNOUNCEMENT_TIME: Duration = SAMPLE_PERIOD.saturating_add(DOWN_AFTER);
 
 /// An operator's choice of the node whose data is right.
@@ -41,17 +45,19 @@ pub(crate) struct KeepData {
 
 #[derive(Debug)]
 pub(crate) struct Comparison {
-    choice: Option<KeepData>,
+    /// The operator's choice, and when it expires.
+    choice: Option<(KeepData, Instant)>,
     /// When the node may next replace its store by itself.
     may_replace_from: Instant,
-    /// The last applied entry, and when it is due to be sampled if no other follows. `None` once it is.
-    idle_sample: (u64, Option<Instant>),
+    last_applied: u64,
+    /// When the last applied entry is sampled if no other follows. `None` once it is.
+    idle_sample_at: Option<Instant>,
     announcement: Option<Announcement>,
     finding: Option<Finding>,
     compared_up_to: LogIndex,
 }
 
-/// Since when the node has wanted to replace its store.
+/// The intention to replace the store, and since when the node has had nothing to wait for.
 #[derive(Clone, Copy, Debug)]
 struct Announcement {
     since: Instant,
@@ -80,25 +86,25 @@ impl Comparison {
         Self {
             choice: None,
             may_replace_from: now + wait,
-            idle_sample: (0, None),
+            last_applied: 0,
+            idle_sample_at: None,
             announcement: None,
             finding: None,
             compared_up_to: LogIndex::default(),
         }
     }
 
-    pub(crate) fn choose(&mut self, choice: KeepData) {
-        self.choice = Some(choice);
+    pub(crate) fn choose(&mut self, choice: KeepData, now: Instant) {
+        self.choice = Some((choice, now + CHOICE_TTL));
     }
 
     /// Whether the node should sample its last entry now, because no other has followed it for a whole period.
     pub(crate) fn is_idle_sample_due(&mut self, cluster: &ClusterState) -> bool {
-        let (entry, due_at) = &mut self.idle_sample;
-        if *entry != cluster.local.applied {
-            *entry = cluster.local.applied;
-            *due_at = Some(cluster.now + SAMPLE_PERIOD);
+        if self.last_applied != cluster.local.applied {
+            self.last_applied = cluster.local.applied;
+            self.idle_sample_at = Some(cluster.now + SAMPLE_PERIOD);
         }
-        due_at.take_if(|due_at| *due_at <= cluster.now).is_some()
+        self.idle_sample_at.take_if(|due_at| *due_at <= cluster.now).is_some()
     }
 
     /// Compares this node's samples with those of the others. If it should replace its store now, returns the nodes that
@@ -114,9 +120,9 @@ impl Comparison {
         let compared = others.iter().filter_map(|(_, samples)| own.last_common_entry(samples));
         self.compared_up_to = compared.fold(self.compared_up_to, LogIndex::max);
 
-        self.choice.take_if(|choice| is_settled(*choice, cluster, own));
+        self.choice.take_if(|(choice, expires_at)| *expires_at <= cluster.now || is_settled(*choice, cluster, own));
         let verdict = match self.choice {
-            Some(choice) => verdict_of_operator(choice, own, &others),
+            Some((choice, _)) => verdict_of_operator(choice, own, &others),
             None => verdict_of_majority(cluster, own, &others),
         };
 
@@ -133,16 +139,17 @@ impl Comparison {
 
         let mut obstacle = self.lasting_obstacle(cluster, &right, has_room);
         if obstacle.is_none() {
-            // After a pause, the reports of the other nodes may be outdated, so the announcement begins again.
-            let paused = cluster.local.paused;
-            let continued = earlier_announcement.filter(|announcement| announcement.paused == paused);
-            self.announcement = continued.or(Some(Announcement { since: cluster.now, paused }));
             obstacle = awaited_node(cluster, &right).map(ReplacementObstacle::Awaits);
+
+            // After a pause, the reports of the other nodes may be outdated, so the time begins again then too.
+            let paused = cluster.local.paused;
+            let continued = earlier_announcement.filter(|earlier| earlier.paused == paused && obstacle.is_none());
+            self.announcement = continued.or(Some(Announcement { since: cluster.now, paused }));
         }
         self.finding = Some(Finding::data_is_wrong(cluster.node, right.first()?.id, obstacle));
 
         let was_announced = cluster.now - self.announcement?.since >= ANNOUNCEMENT_TIME;
-        (was_announced && obstacle.is_none()).then_some(right)
+        was_announced.then_some(right)
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {

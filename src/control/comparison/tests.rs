@@ -38,7 +38,7 @@ impl Observer {
     }
 
     fn choose(&mut self, node: u64, entry: u64) {
-        self.comparison.choose(KeepData { node: NodeId::new(node), entry: LogIndex::new(entry) });
+        self.comparison.choose(KeepData { node: NodeId::new(node), entry: LogIndex::new(entry) }, self.cluster.now);
     }
 
     /// Lets this time pass, and returns the ids of the nodes from which the store is then replaced.
@@ -103,7 +103,7 @@ fn a_node_keeps_its_store_and_says_why_unless_replacing_it_is_safe() {
         ),
         (
             |observer| observer.comparison = Comparison::new(observer.cluster.now, Some(60 * SECOND)),
-            "`repl cluster verify --keep 1`",
+            "`repl cluster verify --keep NODE`",
         ),
     ];
     for (change, expected) in cases {
@@ -134,8 +134,13 @@ fn a_node_tries_again_a_day_after_its_last_attempt() {
 }
 
 #[test]
-fn an_announcement_begins_again_after_a_pause_of_the_process_or_another_verdict() {
-    let interruptions: [Change; 2] = [
+fn an_announcement_begins_again_after_a_pause_of_the_process_another_verdict_or_an_unready_voter() {
+    let interruptions: [Change; 3] = [
+        |observer| {
+            report(&mut observer.cluster, 2).ready = false;
+            observer.step_after(SECOND);
+            report(&mut observer.cluster, 2).ready = true;
+        },
         |observer| observer.cluster.local.paused += SECOND,
         |observer| {
             observer.set_data("a a a");
@@ -146,8 +151,9 @@ fn an_announcement_begins_again_after_a_pause_of_the_process_or_another_verdict(
     for interrupt in interruptions {
         let mut observer = Observer::new(1, "uuu", "x a a");
         observer.step_after(Duration::ZERO);
+        observer.step_after(SECOND);
         interrupt(&mut observer);
-        assert_eq!(observer.step_after(ANNOUNCEMENT_TIME), None);
+        assert_eq!(observer.step_after(ANNOUNCEMENT_TIME - SECOND / 2), None);
         assert_eq!(observer.step_after(ANNOUNCEMENT_TIME), Some(vec![2, 3]));
     }
 }
@@ -181,6 +187,15 @@ fn a_choice_lasts_until_all_voters_agree_at_its_entry_or_later() {
         observer.set_data(data);
         assert_eq!(observer.outcome(), expected, "{data}");
     }
+}
+
+#[test]
+fn a_choice_that_is_never_carried_out_expires() {
+    let mut observer = Observer::new(1, "uuu", "x a a");
+    observer.choose(1, 1);
+    assert_eq!(observer.outcome(), "nothing");
+    observer.cluster.now += CHOICE_TTL;
+    assert_eq!(observer.outcome(), "replaces from [2, 3]");
 }
 
 #[test]

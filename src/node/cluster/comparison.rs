@@ -1,5 +1,7 @@
 //! Compares this node's data with that of the others all the time, by the rules of [`crate::control::comparison`].
 
+use tokio::time::Instant;
+
 use crate::consensus::StoreSources;
 use crate::control::ClusterState;
 use crate::control::comparison::KeepData;
@@ -22,7 +24,7 @@ impl Node {
 
     /// Accepts an operator's choice of the node whose data is right.
     pub(crate) fn keep_data(&self, choice: KeepData) {
-        self.inner.comparison.lock().choose(choice);
+        self.inner.comparison.lock().choose(choice, Instant::now());
     }
 
     /// The newest entry at which this node's data was compared with another node's, or 0.

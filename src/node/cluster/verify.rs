@@ -14,7 +14,9 @@ use tokio::time::{Duration, Instant, timeout, timeout_at};
 use super::wire::{DigestReply, DigestRequest, DigestScope};
 use crate::consensus::{ClusterNode, Consensus};
 use crate::control::comparison::KeepData;
+use crate::control::timing::DOWN_AFTER;
 use crate::domain::{LogIndex, NodeId, Position, TopicName};
+use crate::health::{Finding, FindingCode};
 use crate::node::Node;
 use crate::node::write::{WriteError, Writer};
 use crate::rpc::Channel;
@@ -59,7 +61,7 @@ pub(crate) struct Difference {
 }
 
 /// What follows from an operator's choice of the node whose data to keep.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct KeepOutcome {
     /// The nodes that will replace their stores.
     pub(crate) replacing: Vec<NodeId>,
@@ -79,7 +81,7 @@ impl Node {
         Verifier { consensus: self.consensus(), writer: self.writer() }
     }
 
-    /// Tells all nodes that the data of `chosen` is right. Returns `None` if that node could not be compared.
+    /// If nodes differ, tells all of them that the data of `chosen` is right. Returns `None` if that node could not be compared.
     ///
     /// # Errors
     /// As [`Verifier::compare_nodes`].
@@ -93,16 +95,28 @@ impl Node {
             members.iter().zip(digests).filter_map(|((node, _), digest)| Some((*node, digest?))).collect();
         let Some(right) = digests.get(&chosen) else { return Ok(None) };
 
-        let choice = KeepData { node: chosen, entry };
-        let mut outcome = KeepOutcome::default();
-        for (node, confirmation) in self.ask_all(&choice, async { self.keep_data(choice) }).await {
-            match confirmation.and(digests.get(&node)) {
-                Some(digest) if digest != right => outcome.replacing.push(node),
-                None if !self.is_ephemeral(node) => outcome.unreached.push(node),
-                Some(_) | None => {}
-            }
+        let mut reached: Vec<NodeId> = digests.keys().copied().collect();
+        if digests.values().any(|digest| digest != right) {
+            let confirmed = self.announce_choice(KeepData { node: chosen, entry }).await;
+            reached.retain(|node| confirmed.contains(node));
         }
-        Ok(Some(outcome))
+
+        let unreached = members.iter().map(|(node, _)| *node).filter(|node| !reached.contains(node));
+        let unreached = unreached.filter(|node| !self.is_ephemeral(*node)).collect();
+        let replacing = reached.into_iter().filter(|node| digests.get(node) != Some(right)).collect();
+        Ok(Some(KeepOutcome { replacing, unreached }))
+    }
+
+    /// Sends an operator's choice to all nodes, and returns those that have confirmed it.
+    async fn announce_choice(&self, choice: KeepData) -> Vec<NodeId> {
+        let answers = self.ask_all(&choice, async { self.keep_data(choice) }).await;
+
+        // Wait for the nodes' next reports, so that the cluster's status no longer asks for a choice.
+        let asks_for_choice = |finding: &Finding| finding.code == FindingCode::DataDiffers && finding.node.is_none();
+        let reported = self.inner.observer.wait_for(|_| !self.health().1.findings.iter().any(asks_for_choice));
+        let _ = timeout(DOWN_AFTER, reported).await;
+
+        answers.into_iter().filter_map(|(node, answer)| answer.map(|()| node)).collect()
     }
 }
 
