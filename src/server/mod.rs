@@ -147,8 +147,15 @@ impl Server {
 
     async fn run_with_restarts(mut self, fan_out: Handle, host: Host, reload: Arc<Notify>) -> Result<(), RunError> {
         let mut store_sources = None;
+        let mut has_run = false;
         loop {
-            let (node, outcome) = Box::pin(self.run_node(&fan_out, &host, &reload, store_sources.take())).await?;
+            let (node, outcome) = match Box::pin(self.run_node(&fan_out, &host, &reload, store_sources.take())).await {
+                // To the host, a node that restarts has been running all along, so this is an ordinary stop.
+                Err(RunError::Node(NodeError::Stopped)) if has_run => return Ok(()),
+                stopped => stopped?,
+            };
+            has_run = true;
+
             match outcome {
                 Ok(Stop::OutOfSpace(copy)) => node.close_and_discard(copy).await?,
                 Ok(Stop::DataDiffers(sources)) => {
