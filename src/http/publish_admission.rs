@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use tokio::time::Instant;
+
 use super::limits::Limit;
 use super::quotas::QuotaCharge;
 use super::requester::Requester;
@@ -98,16 +100,24 @@ impl<'a> PublishAdmission<'a> {
     }
 
     /// Checks the cluster's free space, and charges the daily quotas. Call it just before the write.
-    pub(super) fn admit_bytes(&mut self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        self.admit_bytes_without_quota(messages_by_topic)?;
+    pub(super) async fn admit_bytes(
+        &mut self,
+        messages_by_topic: &[TopicMessages<'_>],
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        self.admit_bytes_without_quota(messages_by_topic, deadline).await?;
         self.quota_charge = Some(self.app.charge_daily_quotas(self.requester, messages_by_topic)?);
         Ok(())
     }
 
     /// Checks that the cluster has space for the messages, without charging daily quotas. Mercure publishers have no
     /// quotas.
-    pub(super) fn admit_bytes_without_quota(&mut self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        self.reserved_bytes = Some(self.app.node.disk_capacity().reserve_space(messages_by_topic)?);
+    pub(super) async fn admit_bytes_without_quota(
+        &mut self,
+        messages_by_topic: &[TopicMessages<'_>],
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        self.reserved_bytes = Some(self.app.node.disk_capacity().reserve_space(messages_by_topic, deadline).await?);
         Ok(())
     }
 

@@ -66,9 +66,10 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
     if message.size_bytes() > STORED_BYTES_MAX {
         return Err(Problem::new(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
     }
-    admission.admit_bytes_without_quota(&[(&TopicName::hub(), slice::from_ref(&message))])?;
+    let deadline = app.write_deadline();
+    admission.admit_bytes_without_quota(&[(&TopicName::hub(), slice::from_ref(&message))], deadline).await?;
 
-    let stored = app.node.publish_update(message, context.hub.storage_settings, app.write_deadline()).await;
+    let stored = app.node.publish_update(message, context.hub.storage_settings, deadline).await;
     let stored = stored.map_err(Problem::from);
     admission.settle(stored.as_ref().map(slice::from_ref));
 

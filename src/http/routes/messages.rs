@@ -154,7 +154,7 @@ async fn store_lines(
 
     let messages_by_topic: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
     let deadline = app.publish_deadline(&messages_by_topic, age).await?;
-    admission.admit_bytes(&messages_by_topic)?;
+    admission.admit_bytes(&messages_by_topic, deadline).await?;
 
     app.node.publish_items(lines, deadline).await.map_err(|error| match error {
         BatchError::Refused(index, topic, refusal) => {

@@ -139,7 +139,7 @@ fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
                 .concat()
         }
         // The problems of single lines are in the body of a success.
-        "publishEach" => [BODY_ERRORS, &[ErrorCode::InvalidKey]].concat(),
+        "publishEach" => [BODY_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::InvalidKey]].concat(),
         // A foreign cursor is from another cluster, or from before a disaster recovery.
         "readMessages" => {
             let own = [ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::ForeignCursor];

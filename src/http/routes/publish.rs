@@ -193,7 +193,7 @@ async fn store_messages(
     if let Some((line, bytes_max)) = app.node.first_too_large(&topic, &messages, deadline).await? {
         return Err(at_line(larger_than_retention_problem(bytes_max), line));
     }
-    admission.admit_bytes(&messages_by_topic)?;
+    admission.admit_bytes(&messages_by_topic, deadline).await?;
 
     // A topic that records each message's sender, such as an inbox, has many publishers. It ignores `writerSeq`, so
     // that one publisher's high number can't block the others.

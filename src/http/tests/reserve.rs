@@ -95,3 +95,10 @@ async fn the_metrics_port_names_no_topic_or_user() {
     assert!(text(ClusterBody::new(node, true)).contains("\"cause\""));
     assert!(!text(ClusterBody::for_monitors(node)).contains("\"cause\""));
 }
+
+#[tokio::test]
+async fn concurrent_publishes_that_replace_one_another_are_not_refused_near_the_limit() {
+    let api = start(|node| node.total_bytes_max = Some(2_500)).await;
+    api.post_as(&backend(), "/topics", &json!({ "name": "t:ring", "retention": { "maxMessages": 1 } })).await;
+    assert_eq!(burst(&api, &backend(), |_| "t:ring".to_owned(), "").await, 30);
+}

@@ -25,7 +25,7 @@ pub(crate) struct DiskCapacity {
     observer: Arc<Observer>,
     total_bytes_max: Option<u64>,
     /// By how much this node's publishes in flight will grow the topics. Counted only if there is a `total_bytes_max`.
-    pending_bytes: AtomicU64,
+    pending_bytes: watch::Sender<u64>,
     /// The disks certainly have room until the log has written this many bytes, so most publishes skip the full check.
     written_bytes_before_disk_full: AtomicU64,
     /// The size of the last publish that was rejected for lack of disk space. The health warning about rejected
@@ -44,13 +44,15 @@ pub(crate) struct DiskCapacity {
 #[derive(Debug)]
 #[must_use = "keep it until the write has ended"]
 pub(crate) struct ReservedBytes<'a> {
-    pending: &'a AtomicU64,
+    pending: &'a watch::Sender<u64>,
     bytes: u64,
 }
 
 impl Drop for ReservedBytes<'_> {
     fn drop(&mut self) {
-        self.pending.fetch_sub(self.bytes, Ordering::Relaxed);
+        if self.bytes > 0 {
+            self.pending.send_modify(|pending| *pending -= self.bytes);
+        }
     }
 }
 
@@ -60,7 +62,7 @@ impl DiskCapacity {
             consensus,
             observer,
             total_bytes_max,
-            pending_bytes: AtomicU64::default(),
+            pending_bytes: watch::Sender::default(),
             written_bytes_before_disk_full: AtomicU64::new(u64::MAX),
             last_refused_publish_bytes: AtomicU64::new(1),
             changed_rows_max: watch::Sender::new(u64::MAX),
@@ -71,35 +73,76 @@ impl DiskCapacity {
 
     /// Reserves room for these messages, beside the other publishes in flight. Duplicates are always admitted, so that a
     /// retry learns of its success.
-    pub(crate) fn reserve_space(&self, by_topic: &[TopicMessages<'_>]) -> Result<ReservedBytes<'_>, NoRoom> {
-        let replica = self.consensus.replica();
-        let mut reserved = ReservedBytes { pending: &self.pending_bytes, bytes: 0 };
-        let mut no_room = None;
-
-        if let Some(total_max) = self.total_bytes_max {
-            // No entry is applied during this read, so another publish can't escape both counts.
-            let total = replica.read(|machine| {
-                reserved.bytes = machine.bytes_added_by(by_topic);
-                let other_bytes = self.pending_bytes.fetch_add(reserved.bytes, Ordering::Relaxed);
-                machine.retained_bytes() + other_bytes + reserved.bytes
-            });
-            if reserved.bytes > 0 && total > total_max {
-                no_room = Some(NoRoom::Total(total_max));
-            }
-        }
+    pub(crate) async fn reserve_space(
+        &self,
+        by_topic: &[TopicMessages<'_>],
+        deadline: Instant,
+    ) -> Result<ReservedBytes<'_>, NoRoom> {
+        let reserved = match self.total_bytes_max {
+            // The wait is boxed, so that it doesn't make the future of every publish larger.
+            Some(max) => Box::pin(self.reserve_within_total(by_topic, max, deadline)).await.ok_or(NoRoom::Total(max)),
+            None => Ok(self.reservation(0)),
+        };
 
         let bytes: u64 =
             by_topic.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
-        let no_room = no_room.or_else(|| {
-            self.space_shortage(bytes).inspect(|_| self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed))
+        let reserved = reserved.and_then(|reserved| {
+            let Some(no_room) = self.space_shortage(bytes) else { return Ok(reserved) };
+            self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed);
+            Err(no_room)
         });
 
         let are_duplicates =
             |machine: &Machine| by_topic.iter().all(|(topic, messages)| machine.has_idempotency_keys(topic, messages));
-        match no_room {
-            Some(no_room) if !replica.read(are_duplicates) => Err(no_room),
-            Some(_) | None => Ok(reserved),
+        match reserved {
+            Err(_) if self.consensus.replica().read(are_duplicates) => Ok(self.reservation(0)),
+            reserved => reserved,
         }
+    }
+
+    /// Reserves what these messages add to the topics, or returns `None` if that exceeds `total_max`. If only the other
+    /// publishes in flight are in the way, it waits for them, since they may add less than they have reserved.
+    async fn reserve_within_total(
+        &self,
+        by_topic: &[TopicMessages<'_>],
+        total_max: u64,
+        deadline: Instant,
+    ) -> Option<ReservedBytes<'_>> {
+        let mut releases = self.pending_bytes.subscribe();
+        loop {
+            // No entry is applied during this read, so another publish can't escape both counts.
+            let (added, room, is_reserved) = self.consensus.replica().read(|machine| {
+                let added = machine.bytes_added_by(by_topic);
+                let room = total_max.saturating_sub(machine.retained_bytes());
+                (added, room, added == 0 || self.try_add_pending(added, room))
+            });
+
+            if is_reserved {
+                return Some(self.reservation(added));
+            }
+            if added > room {
+                return None;
+            }
+            timeout_at(deadline, releases.changed()).await.ok()?.ok()?;
+        }
+    }
+
+    /// Adds to the pending bytes, unless they would then exceed `room`.
+    fn try_add_pending(&self, bytes: u64, room: u64) -> bool {
+        let mut fits = false;
+        self.pending_bytes.send_if_modified(|pending| {
+            fits = *pending + bytes <= room;
+            if fits {
+                *pending += bytes;
+            }
+            // Only a release wakes the publishes that wait.
+            false
+        });
+        fits
+    }
+
+    fn reservation(&self, bytes: u64) -> ReservedBytes<'_> {
+        ReservedBytes { pending: &self.pending_bytes, bytes }
     }
 
     /// Whether these messages leave the backends' reserve alone, after other writes have added `pending_bytes`. Messages

@@ -147,7 +147,7 @@ impl Node {
 
         let _reserved = loop {
             let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
-            match self.disk_capacity().reserve_space(&messages) {
+            match self.disk_capacity().reserve_space(&messages, deadline).await {
                 Ok(reserved) => break reserved,
                 Err(no_room) if items.len() <= 1 => return Err(OutboxPublishError::NoRoom(no_room)),
                 Err(_) => items.truncate(items.len() / 2),
