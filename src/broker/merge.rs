@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use super::batch::{BatchSlice, MergedFrames, Serial};
-use super::frame::Encoding;
+use super::feed::Feed;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::registry::{Registry, StartPoint};
 use super::topic_log::{LogPollResult, LogSelector, ParkResult};
@@ -37,9 +37,9 @@ impl LogMerge {
     /// The capacity to which the vector of logs to poll shrinks while the subscription waits, to save memory.
     const IDLE_READY_LOGS_CAPACITY: usize = 8;
 
-    pub(super) fn new(registry: &Registry, selectors: &[LogSelector], format: Encoding) -> (StartPoint, Self) {
+    pub(super) fn new(registry: &Registry, selectors: &[LogSelector], feed: Feed) -> (StartPoint, Self) {
         let ready_list = Arc::default();
-        let (start, subscribed_logs) = registry.add_multi_log_subscriber(selectors, format, &ready_list);
+        let (start, subscribed_logs) = registry.add_multi_log_subscriber(selectors, feed, &ready_list);
         (start, Self { ready_list, ready_logs: subscribed_logs.to_vec(), subscribed_logs })
     }
 
@@ -153,8 +153,8 @@ impl LogMerge {
 
 #[cfg(test)]
 mod tests {
-    use super::super::BrokerOptions;
     use super::super::tests::{Fixture, select, without_delays};
+    use super::super::{BrokerOptions, Encoding};
     use super::*;
 
     #[test]
@@ -164,7 +164,7 @@ mod tests {
         let (StartPoint { serial, .. }, mut merge) = LogMerge::new(
             &fixture.broker.inner.registry,
             &LogSelector::from_selection(select("a x:*")),
-            Encoding::Full,
+            Encoding::Full.into(),
         );
         // Only `x:*` goes idle.
         let (pattern, id) = merge.ready_logs.pop().expect("patterns come last");
@@ -179,8 +179,11 @@ mod tests {
     #[test]
     fn frames_that_are_evicted_after_their_log_was_polled_are_not_skipped() {
         let mut fixture = Fixture::with(without_delays());
-        let (StartPoint { serial, .. }, mut merge) =
-            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::from_selection(select("a b")), Encoding::Full);
+        let (StartPoint { serial, .. }, mut merge) = LogMerge::new(
+            &fixture.broker.inner.registry,
+            &LogSelector::from_selection(select("a b")),
+            Encoding::Full.into(),
+        );
         assert!(matches!(merge.poll_frames(serial, Waker::noop(), &mut Vec::new()), LogPollResult::Pending));
         fixture.publish(&["a", "b"]);
         let [(a, _), (b, _)] = &*merge.subscribed_logs else { panic!("two logs") };

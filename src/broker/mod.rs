@@ -2,7 +2,7 @@
 //!
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. Throughput therefore depends on
 //! the number of writes, so the broker batches. Each topic name and each pattern with subscribers on this node has one
-//! shared in-memory *log* per [`frame::Encoding`] in use. A message is encoded once, as an SSE *frame*, and added
+//! shared in-memory *log* per [`Feed`] in use. A message is encoded once, as an SSE *frame*, and added
 //! to the pending frames of its topic's log, and of the log of each pattern that matches. A *flush* turns the pending
 //! frames into an immutable batch, and every subscriber writes the same bytes.
 //!
@@ -43,6 +43,7 @@
 mod batch;
 mod chunk;
 mod cut;
+mod feed;
 mod flush_timer;
 pub(crate) mod frame;
 mod merge;
@@ -69,6 +70,7 @@ use tokio::sync::mpsc;
 
 pub(crate) use chunk::{Chunk, ChunkBuffer};
 pub(crate) use cut::Cut;
+pub(crate) use feed::Feed;
 pub(crate) use flush_timer::FlushTimer;
 pub(crate) use frame::Encoding;
 pub(crate) use producer::Producer;
@@ -179,8 +181,8 @@ impl Broker {
 
     /// Creates a subscription. It delivers what comes after [`Subscription::start_position`]; the rest is history.
     /// Topics need not exist.
-    pub(crate) fn subscribe(&self, selection: Selection, encoding: Encoding) -> Subscription {
-        Subscription::new(Arc::clone(&self.inner), selection, encoding)
+    pub(crate) fn subscribe(&self, selection: Selection, feed: impl Into<Feed>) -> Subscription {
+        Subscription::new(Arc::clone(&self.inner), selection, feed.into())
     }
 
     /// Creates a subscription to the Mercure updates that match `filter`. Subscriptions with equal filters share one

@@ -76,7 +76,7 @@ impl Producer {
         }
 
         let is_same_frame = |one: &PendingAppend<'_>, other: &PendingAppend<'_>| {
-            one.serial == other.serial && one.log.format() == other.log.format()
+            one.serial == other.serial && one.log.feed().encoding == other.log.feed().encoding
         };
         for same_frame in appends.chunk_by(is_same_frame) {
             self.append(same_frame);
@@ -119,7 +119,7 @@ impl Producer {
         let Some(PendingAppend { log, serial, position, event }) = appends.first() else { return };
         let shared = &self.inner.shared;
         self.frame.clear();
-        encode(event, shared.epoch, log.format(), &mut self.frame);
+        encode(event, shared.epoch, log.feed().encoding, &mut self.frame);
         let bytes = self.frame.as_bytes();
 
         // A large event can share its memory between topic logs, but then can't be batched, and costs a separate socket
@@ -176,7 +176,7 @@ fn encode(event: &Event, epoch: Epoch, format: Encoding, out: &mut String) {
         Event::TopicCreated { .. } => {}
         Event::Published(message) => frame::message(message, epoch, format, out),
         Event::TopicDeleted { .. } if format == Encoding::Raw => Cut::Deleted.encode(out),
-        Event::TopicDeleted { name, position } => {
+        Event::TopicDeleted { name, position } | Event::TopicEmptied { name, position } => {
             frame::control(&Control::Topic { topic: name, deleted: true }, Cursor { epoch, position: *position }, out);
         }
         Event::Presence { topic, position, version, change } => {

@@ -12,6 +12,7 @@ use std::task::Waker;
 
 use super::BrokerShared;
 use super::batch::{SHARED_FRAME_BYTES_MIN, Serial};
+use super::feed::Feed;
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::subscriber_set::SubscriberId;
@@ -40,8 +41,8 @@ pub(super) struct Registry {
 struct State {
     /// The serial number and position of the last routed event.
     last_routed: StartPoint,
-    /// The subscribed names and patterns, with one index for each encoding in the order of [`Encoding::ALL`].
-    indexes: [SubscriptionIndex; Encoding::ALL.len()],
+    /// The subscribed names and patterns, with one index for each feed in the order of [`Feed::all`].
+    indexes: Vec<SubscriptionIndex>,
     filters: FilterIndex<Arc<TopicLog>>,
 }
 
@@ -75,7 +76,7 @@ pub(super) struct RoutedEvents<'a> {
 
 impl Registry {
     pub(super) fn new(shared: &Arc<BrokerShared>) -> Self {
-        let indexes = Encoding::ALL.map(|format| SubscriptionIndex::new(format, Arc::clone(shared)));
+        let indexes = Feed::all().map(|feed| SubscriptionIndex::new(feed, Arc::clone(shared))).collect();
         let last_routed = StartPoint { serial: Serial::default(), position: Position::ZERO };
         Self { state: Mutex::new(State { last_routed, indexes, filters: FilterIndex::default() }) }
     }
@@ -89,10 +90,10 @@ impl Registry {
     pub(super) fn add_single_log_subscriber(
         &self,
         selector: &LogSelector,
-        format: Encoding,
+        feed: Feed,
     ) -> (StartPoint, Arc<TopicLog>, SubscriberId) {
         let mut state = self.lock();
-        let index = state.index(format);
+        let index = state.index(feed);
         let log = index.add(&index.broaden_if_index_full(selector), None);
         let id = log.add_single_log_subscriber();
         (state.last_routed, log, id)
@@ -105,8 +106,9 @@ impl Registry {
         shared: &Arc<BrokerShared>,
     ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, SubscriberId) {
         let State { last_routed, filters, .. } = &mut *self.lock();
-        let new_log =
-            || Arc::new(TopicLog::new(LogSelector::Topic(TopicName::hub()), Encoding::Value, Arc::clone(shared)));
+        let new_log = || {
+            Arc::new(TopicLog::new(LogSelector::Topic(TopicName::hub()), Encoding::Value.into(), Arc::clone(shared)))
+        };
         let (filter, log) = filters.acquire(filter, new_log);
         (*last_routed, filter, Arc::clone(log), log.add_single_log_subscriber())
     }
@@ -115,11 +117,11 @@ impl Registry {
     pub(super) fn add_multi_log_subscriber(
         &self,
         selectors: &[LogSelector],
-        format: Encoding,
+        feed: Feed,
         ready_list: &Arc<ReadyList>,
     ) -> (StartPoint, Box<[SubscribedLog]>) {
         let mut state = self.lock();
-        let index = state.index(format);
+        let index = state.index(feed);
 
         let mut seen = BTreeSet::new();
         let mut subscribed = Vec::with_capacity(selectors.len());
@@ -147,7 +149,7 @@ impl Registry {
         let mut state = self.lock();
         match filter {
             Some(filter) => state.filters.release(filter),
-            None => state.index(log.format()).remove(log.selector(), None),
+            None => state.index(log.feed()).remove(log.selector(), None),
         }
         log.remove(id, wakers);
     }
@@ -160,7 +162,7 @@ impl Registry {
     ) {
         let mut state = self.lock();
         for (log, id) in subscribed {
-            state.index(log.format()).remove(log.selector(), Some(ready_list));
+            state.index(log.feed()).remove(log.selector(), Some(ready_list));
             log.remove(*id, wakers);
         }
     }
@@ -179,7 +181,7 @@ impl Registry {
 
             let name = &match event {
                 Event::TopicCreated { .. } => continue,
-                Event::TopicDeleted { name, .. } => Cow::Borrowed(name),
+                Event::TopicDeleted { name, .. } | Event::TopicEmptied { name, .. } => Cow::Borrowed(name),
                 Event::Published(message) => Cow::Borrowed(&message.topic),
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
                 // A user went online or offline. Like presence, this goes to an internal topic.
@@ -204,7 +206,7 @@ impl Registry {
                 continue;
             }
 
-            for index in indexes.iter().filter(|index| !index.is_empty()) {
+            for index in indexes.iter().filter(|index| !index.is_empty() && index.feed().includes(event)) {
                 let logs = index.find(name, shapes_max);
                 appends.extend(logs.map(|log| PendingAppend { log: Arc::clone(log), serial, position, event }));
                 logs_to_reset.extend(index.matching_fallback_logs(name).map(|log| (Arc::clone(log), serial)));
@@ -214,7 +216,8 @@ impl Registry {
         // To bound the cost, only `shapes_max` wildcard layouts were matched above. The other patterns may have missed
         // events, so their logs are reset, which makes their subscribers read from history.
         for index in indexes.iter().filter(|index| !index.is_empty()) {
-            let skipped_pattern_logs = index.skipped_pattern_logs(events.iter().filter_map(topic_of), shapes_max);
+            let topics = events.iter().filter(|event| index.feed().includes(event)).filter_map(topic_of);
+            let skipped_pattern_logs = index.skipped_pattern_logs(topics, shapes_max);
             logs_to_reset.extend(skipped_pattern_logs.map(|log| (Arc::clone(log), last_routed.serial)));
         }
 
@@ -248,8 +251,8 @@ impl Registry {
 }
 
 impl State {
-    fn index(&mut self, format: Encoding) -> &mut SubscriptionIndex {
-        self.indexes.get_mut(format as usize).expect("there is one for each encoding")
+    fn index(&mut self, feed: Feed) -> &mut SubscriptionIndex {
+        self.indexes.get_mut(feed.number()).expect("there is one for each feed")
     }
 
     fn logs(&self) -> Vec<Arc<TopicLog>> {
@@ -261,7 +264,7 @@ impl State {
 pub(super) fn topic_of(event: &Event) -> Option<&TopicName> {
     match event {
         Event::Published(message) => Some(&message.topic),
-        Event::TopicDeleted { name, .. } => Some(name),
+        Event::TopicDeleted { name, .. } | Event::TopicEmptied { name, .. } => Some(name),
         Event::TopicCreated { .. } | Event::Presence { .. } | Event::Status { .. } => None,
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::batch::Serial;
 use super::chunk::Chunk;
-use super::frame::Encoding;
+use super::feed::Feed;
 use super::merge::LogMerge;
 use super::registry::StartPoint;
 use super::subscriber_set::SubscriberId;
@@ -66,14 +66,14 @@ enum LogSource {
 }
 
 impl Subscription {
-    pub(super) fn new(inner: Arc<Inner>, selection: Selection, format: Encoding) -> Self {
+    pub(super) fn new(inner: Arc<Inner>, selection: Selection, feed: Feed) -> Self {
         let (start, source) = match LogSelector::from_selection(selection).as_slice() {
             [selector] => {
-                let (start, log, id) = inner.registry.add_single_log_subscriber(selector, format);
+                let (start, log, id) = inner.registry.add_single_log_subscriber(selector, feed);
                 (start, LogSource::SingleLog { log, id, filter: None })
             }
             selectors => {
-                let (start, merge) = LogMerge::new(&inner.registry, selectors, format);
+                let (start, merge) = LogMerge::new(&inner.registry, selectors, feed);
                 (start, LogSource::Merge(Box::new(merge)))
             }
         };

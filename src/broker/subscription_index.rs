@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::BrokerShared;
-use super::frame::Encoding;
+use super::feed::Feed;
 use super::ready_list::ReadyList;
 use super::topic_log::{LogSelector, TopicLog};
 use crate::domain::{PatternIndex, TopicName};
 
-/// The topic names and patterns that have subscribers on this node in one payload format, each with its log. The index
+/// The topic names and patterns that have subscribers on this node for one feed, each with its log. The index
 /// keeps no state for the topics that a pattern has matched.
 #[derive(Debug)]
 pub(super) struct SubscriptionIndex {
-    format: Encoding,
+    feed: Feed,
     shared: Arc<BrokerShared>,
     /// A hash map would stop Raft's threads whenever it grows: rehashing 230,000 topics holds the lock for 0.4 s.
     topics: BTreeMap<TopicName, Entry>,
@@ -33,14 +33,18 @@ struct Entry {
 }
 
 impl SubscriptionIndex {
-    pub(super) fn new(format: Encoding, shared: Arc<BrokerShared>) -> Self {
+    pub(super) fn new(feed: Feed, shared: Arc<BrokerShared>) -> Self {
         Self {
-            format,
+            feed,
             shared,
             topics: BTreeMap::new(),
             patterns: PatternIndex::default(),
             fallback_patterns: PatternIndex::default(),
         }
+    }
+
+    pub(super) fn feed(&self) -> Feed {
+        self.feed
     }
 
     /// Returns the topic or pattern under which to register `selector`: `selector` itself, or a [broader
@@ -55,7 +59,7 @@ impl SubscriptionIndex {
     /// the subscription reads several logs.
     pub(super) fn add(&mut self, selector: &LogSelector, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
         let new = || {
-            let log = Arc::new(TopicLog::new(selector.clone(), self.format, Arc::clone(&self.shared)));
+            let log = Arc::new(TopicLog::new(selector.clone(), self.feed, Arc::clone(&self.shared)));
             Entry { log, single_log_subscribers: 0, multi_log_subscribers: BTreeSet::new() }
         };
         let entry = match selector {

@@ -1,4 +1,4 @@
-//! The shared in-memory log of one topic or pattern in one payload format. It holds *frames*: encoded SSE events.
+//! The shared in-memory log of one topic or pattern for one feed. It holds *frames*: encoded SSE events.
 
 #![expect(
     clippy::disallowed_types,
@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::batch::{BatchSlice, FrameBytes, FrameInfo, MergedFrames, Serial};
+use super::feed::Feed;
 use super::flush_timer::FlushTimerJob;
-use super::frame::Encoding;
 use super::ready_list::ReadyList;
 use super::ring::Ring;
 use super::subscriber_set::{SubscriberId, SubscriberSet, SubscriberState};
@@ -70,7 +70,7 @@ impl LogSelector {
 /// frames). Methods return wakers instead of waking.
 pub(super) struct TopicLog {
     selector: LogSelector,
-    format: Encoding,
+    feed: Feed,
     shared: Arc<BrokerShared>,
     state: Mutex<State>,
     /// The write group (one task that writes for several subscribers) that further subscribers can join.
@@ -119,16 +119,16 @@ pub(super) enum ParkResult {
 }
 
 impl TopicLog {
-    pub(super) fn new(selector: LogSelector, format: Encoding, shared: Arc<BrokerShared>) -> Self {
-        Self { selector, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
+    pub(super) fn new(selector: LogSelector, feed: Feed, shared: Arc<BrokerShared>) -> Self {
+        Self { selector, feed, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
     }
 
     pub(super) fn selector(&self) -> &LogSelector {
         &self.selector
     }
 
-    pub(super) fn format(&self) -> Encoding {
-        self.format
+    pub(super) fn feed(&self) -> Feed {
+        self.feed
     }
 
     /// Buffers an encoded event until the next flush. Calls must come in the order of the serial numbers, across all
@@ -382,10 +382,7 @@ impl TopicLog {
 
 impl fmt::Debug for TopicLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicLog")
-            .field("subject", &self.selector)
-            .field("format", &self.format)
-            .finish_non_exhaustive()
+        f.debug_struct("TopicLog").field("subject", &self.selector).field("feed", &self.feed).finish_non_exhaustive()
     }
 }
 

@@ -140,6 +140,26 @@ async fn a_reconnect_sends_only_the_changes() {
 }
 
 #[tokio::test]
+async fn only_readers_of_the_latest_values_are_told_that_a_topic_has_lost_its_last_message() {
+    let api = start().await;
+    publish(&api, ["c:expiring", "c:limited"], 1).await;
+    let (mut live, mut offline) = (Reader::new(&api), Reader::new(&api));
+    live.catch_up().await;
+    offline.catch_up().await;
+    let mut ordinary = api.get_raw("/sse?match=c:*", None).await.into_body();
+    read_until(&mut ordinary, "repl.ready").await;
+
+    api.patch("/topics/c:limited", r#"{"retention":{"maxMessages":0}}"#).await;
+    assert_eq!(live.next().await, "-c:limited");
+    api.patch("/topics/c:expiring", r#"{"retention":{"maxAgeSeconds":1}}"#).await;
+    while live.next().await != "-c:expiring" {}
+    assert_eq!(offline.catch_up().await, ["-c:expiring", "-c:limited"]);
+
+    publish(&api, ["c:other"], 2).await;
+    assert!(!read_until(&mut ordinary, "c:other").await.contains("repl.topic"));
+}
+
+#[tokio::test]
 async fn a_reader_that_falls_behind_skips_to_the_newest_values_and_then_gets_every_message_again() {
     let api = start().await;
     publish(&api, ["c:a", "c:b"], 0).await;

@@ -242,7 +242,7 @@ impl Stream {
         let backlog_before = latest.backlog.replace(Backlog { since: round.since, progress });
         let id = self.event_id();
 
-        if change.is_deleted {
+        if change.is_removed {
             // If the topic was created again, a client that resumes after the deletion still needs its message.
             let backlog = if newest.is_some() { backlog_before } else { id.backlog.clone() };
             let deletion = Control::Topic { topic, deleted: true };

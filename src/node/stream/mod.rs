@@ -82,7 +82,7 @@ use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceUser};
 use super::{CpuAccount, Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
-use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
+use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Feed, Sink, Subscription};
 use crate::control::readiness::serves_streams;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
 
@@ -179,7 +179,8 @@ impl Node {
             subscribed.topics.extend(request.presence_targets.internal_topics());
             if request.format == Encoding::Raw { Kind::Raw(Box::default()) } else { Kind::Plain }
         };
-        let subscription = self.inner.broker.subscribe(subscribed, request.format);
+        let feed = Feed { encoding: request.format, reports_emptied_topics: request.latest.is_some() };
+        let subscription = self.inner.broker.subscribe(subscribed, feed);
         Ok(self.start_stream(request, subscription, kind))
     }
 

@@ -78,7 +78,10 @@ impl PresenceWatch {
                     should_send_change(&mut of_topics, topic, *version, is_withheld)
                 }
                 Event::Status { user, version, .. } => should_send_change(&mut of_users, user, *version, is_withheld),
-                Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
+                Event::TopicCreated { .. }
+                | Event::TopicDeleted { .. }
+                | Event::TopicEmptied { .. }
+                | Event::Published(_) => false,
             };
             if is_sent {
                 changes.push(event.clone());
@@ -184,7 +187,9 @@ fn to_control_event(event: &Event) -> Option<Control<'_>> {
     match event {
         Event::Presence { topic, version, change, .. } => Some(Control::presence(topic, *version, change)),
         Event::Status { user, version, since, .. } => Some(Control::status(user, *version, *since)),
-        Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => None,
+        Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::TopicEmptied { .. } | Event::Published(_) => {
+            None
+        }
     }
 }
 

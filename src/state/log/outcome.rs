@@ -128,6 +128,11 @@ pub(crate) enum Event {
         name: TopicName,
         position: Position,
     },
+    /// The last message of a topic has expired, or a change of its retention has evicted it.
+    TopicEmptied {
+        name: TopicName,
+        position: Position,
+    },
     Published(Arc<Message>),
     /// The roster of a topic (its members: the users who read it) has changed.
     Presence {
@@ -156,6 +161,7 @@ impl Event {
         match self {
             Self::TopicCreated { position, .. }
             | Self::TopicDeleted { position, .. }
+            | Self::TopicEmptied { position, .. }
             | Self::Presence { position, .. }
             | Self::Status { position, .. } => *position,
             Self::Published(message) => message.position,

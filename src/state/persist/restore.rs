@@ -15,6 +15,7 @@ use crate::state::presence::{MemberRow, Presence, TopicRef, UnloggedPresenceChan
 use crate::state::read::timeline::Timeline;
 use crate::state::topics::deleted_message_times::DeletedMessageTimes;
 use crate::state::topics::dropped_tombstones::DroppedTombstones;
+use crate::state::topics::emptied_topics::EmptiedTopics;
 use crate::state::topics::key_deletion_times::KeyDeletionTimes;
 use crate::state::topics::payloads::Payloads;
 use crate::state::topics::policies::Policies;
@@ -292,6 +293,7 @@ impl MachineBuilder {
             unlogged_presence_changes: UnloggedPresenceChanges::default(),
             key_deletion_times: KeyDeletionTimes::unknown_up_to(meta.time),
             deleted_message_times: DeletedMessageTimes::unknown_up_to(meta.time, meta.position),
+            emptied_topics: EmptiedTopics::unknown_up_to(meta.position),
             timeline,
             restored_checkpoint_index: meta.applied,
             placeholders: BTreeMap::new(),

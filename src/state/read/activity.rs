@@ -18,6 +18,8 @@ const WORK_UNITS_PER_SCANNED_PAGE: usize = 8;
 #[derive(Debug)]
 pub(super) struct ActiveTopicScan {
     cursor: Position,
+    /// Whether the topics that were emptied since the cursor qualify too.
+    includes_emptied: bool,
     /// The page of the topic table at which to continue, or `None` when all names are collected.
     next_page: Option<u64>,
     names: Vec<TopicName>,
@@ -25,7 +27,16 @@ pub(super) struct ActiveTopicScan {
 
 impl ActiveTopicScan {
     pub(super) fn after(cursor: Position) -> Self {
-        Self { cursor, next_page: Some(0), names: Vec::new() }
+        Self { cursor, includes_emptied: false, next_page: Some(0), names: Vec::new() }
+    }
+
+    pub(super) fn including_emptied(self) -> Self {
+        Self { includes_emptied: true, ..self }
+    }
+
+    /// Whether the scan would miss names, because the node doesn't know which topics were emptied since the cursor.
+    pub(super) fn is_incomplete(&self, machine: &Machine) -> bool {
+        self.includes_emptied && machine.emptied_topics.since(self.cursor).is_none()
     }
 
     /// Estimates the total work, assuming that each message after the cursor is in a different page, and that its
@@ -34,7 +45,8 @@ impl ActiveTopicScan {
         let messages = machine.position().get().saturating_sub(self.cursor.get());
         let for_messages =
             usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(WORK_UNITS_PER_SCANNED_PAGE + patterns);
-        for_messages.saturating_add(machine.topics.table().page_count() / SKIPPED_PAGES_PER_WORK_UNIT)
+        let for_emptied = self.emptied(machine).map_or(0, |names| names.len() * patterns);
+        for_messages.saturating_add(for_emptied + machine.topics.table().page_count() / SKIPPED_PAGES_PER_WORK_UNIT)
     }
 
     /// Collects more names, and returns the work done. Returns `None` if the scan is complete, or if names from the
@@ -70,6 +82,10 @@ impl ActiveTopicScan {
             self.names.push(tombstone.name.clone());
             work += 1;
         }
+        if let Some(names) = self.emptied(machine) {
+            work += names.len();
+            self.names.extend(names.cloned());
+        }
 
         self.next_page = None;
         Some(work)
@@ -82,5 +98,9 @@ impl ActiveTopicScan {
 
     pub(super) fn is_done(&self) -> bool {
         self.next_page.is_none() && self.names.is_empty()
+    }
+
+    fn emptied<'a>(&self, machine: &'a Machine) -> Option<impl ExactSizeIterator<Item = &'a TopicName> + use<'a>> {
+        if self.includes_emptied { machine.emptied_topics.since(self.cursor) } else { None }
     }
 }

@@ -28,7 +28,8 @@ pub(crate) struct ChangeScan {
 /// How a topic has changed since a position. If it was deleted and created again, it has both kinds of change.
 #[derive(Debug)]
 pub(crate) struct TopicChange {
-    pub(crate) is_deleted: bool,
+    /// Whether the topic was deleted or emptied, so that the reader has to drop its value.
+    pub(crate) is_removed: bool,
     /// The topic's newest retained message, if it is new.
     pub(crate) newest: Option<MessageSource>,
     pub(crate) size_bytes: u64,
@@ -40,7 +41,7 @@ impl ChangeScan {
     pub(crate) fn new(selection: Arc<Selection>, since: Position, upto: Position, after: Option<TopicName>) -> Self {
         let patterns = selection.patterns.iter().cloned();
         let search = if since == Position::ZERO { Search::new(patterns) } else { Search::resuming(patterns, since) };
-        let search = Some(search.within(String::new(), after.clone()));
+        let search = Some(search.including_emptied().within(String::new(), after.clone()));
         Self { selection, since, upto, after, search, found: BTreeSet::new(), is_truncated: false }
     }
 
@@ -88,7 +89,7 @@ impl ChangeScan {
 
 impl Machine {
     /// How a topic has changed for a reader at the position `since`. A reader at zero has no topics, and so needs no
-    /// deletions. A reader exactly at a deletion may have come before it.
+    /// deletions. A reader exactly at a deletion may have come before it. Both also hold for a topic that was emptied.
     ///
     /// The reader will ask next for the changes since `upto`. If those include a deletion, the message of the recreated
     /// topic waits until then, or that deletion would seem to remove it.
@@ -97,13 +98,16 @@ impl Machine {
         let deleted_at = self.deleted_topic_positions(name, topic).deletion_position;
         let must_wait = deleted_at.is_some_and(|deleted_at| upto <= deleted_at);
 
-        let deleted_at = deleted_at.filter(|deleted_at| Position::ZERO < since && since <= *deleted_at);
+        let is_emptied = topic.is_some_and(|topic| topic.retained.is_empty() && topic.last_position() > Position::ZERO);
+        let emptied_at = is_emptied.then(|| self.emptied_topics.position_of(name));
+        let removed_at = deleted_at.max(emptied_at).filter(|removed_at| Position::ZERO < since && since <= *removed_at);
+
         let newest = topic.and_then(|topic| topic.retained.newest());
         let newest = newest.filter(|newest| since < newest.position && !must_wait);
 
         Some(TopicChange {
-            position: newest.map(|newest| newest.position).or(deleted_at)?,
-            is_deleted: deleted_at.is_some(),
+            position: newest.map(|newest| newest.position).or(removed_at)?,
+            is_removed: removed_at.is_some(),
             newest: topic.zip(newest).map(|(topic, newest)| self.source(topic, newest)),
             size_bytes: newest.map_or(0, |newest| newest.size_bytes()),
         })

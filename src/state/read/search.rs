@@ -52,6 +52,11 @@ impl Search {
         Self { activity: Some(ActiveTopicScan::after(cursor)), ..Self::new(patterns) }
     }
 
+    /// Makes a [resuming](Self::resuming) search also visit the topics that were emptied since its cursor.
+    pub(super) fn including_emptied(self) -> Self {
+        Self { activity: self.activity.map(ActiveTopicScan::including_emptied), ..self }
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.is_done
     }
@@ -63,7 +68,9 @@ impl Search {
 
     /// Passes the next matching topic names to `visit`. Returns the work done, measured in names examined.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
-        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::NAMES_PER_STEP, visit) };
+        let Some(activity) = self.activity.as_mut().filter(|activity| !activity.is_incomplete(machine)) else {
+            return self.step_by_name(machine, Self::NAMES_PER_STEP, visit);
+        };
         let budget = activity.expected_work(machine, self.patterns.len());
 
         if let Some(spent) = self.name_scan_work.take()

@@ -237,6 +237,10 @@ impl Model {
                     assert!(self.topics.remove(name).is_some());
                     self.deleted.insert(name.clone(), position.get());
                 }
+                Event::TopicEmptied { name, position } => {
+                    assert_eq!(position.get(), self.published.len() as u64);
+                    assert!(self.topics.contains_key(name));
+                }
                 Event::Presence { topic, position, version, change } => {
                     assert_eq!(position.get(), self.published.len() as u64);
                     self.advance(*version);
@@ -485,6 +489,7 @@ proptest! {
                 Event::Published(message) => Some(message),
                 Event::TopicCreated { .. }
                 | Event::TopicDeleted { .. }
+                | Event::TopicEmptied { .. }
                 | Event::Presence { .. }
                 | Event::Status { .. } => None,
             });

@@ -1,6 +1,7 @@
 //! Resumes by pattern among thousands of topics that evict, expire and are deleted, against a list of all messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use fastrand::Rng;
 
@@ -12,7 +13,7 @@ use crate::domain::{
 };
 use crate::state::log::Command;
 use crate::state::{
-    Event, FormatVersion, HistoryScanResult, Machine, MessageRef, Search, TOMBSTONES_MAX, WantedMessages,
+    ChangeScan, Event, FormatVersion, HistoryScanResult, Machine, MessageRef, Search, TOMBSTONES_MAX, WantedMessages,
 };
 
 /// Several steps of a search.
@@ -45,7 +46,10 @@ impl Model {
                 match event {
                     Event::Published(message) => self.published.push(message.topic.clone()),
                     Event::TopicDeleted { name, position } => self.deletions.push((position, name)),
-                    Event::TopicCreated { .. } | Event::Presence { .. } | Event::Status { .. } => {}
+                    Event::TopicCreated { .. }
+                    | Event::TopicEmptied { .. }
+                    | Event::Presence { .. }
+                    | Event::Status { .. } => {}
                 }
             }
             let is_due = self.replica.machine.next_expiry().is_some_and(|at| at.as_millis() <= self.millis);
@@ -84,6 +88,30 @@ impl Model {
             let missed = gaps.iter().filter(|(_, gap)| gap.missed.is_some()).map(|(topic, _)| topic);
             let losers: BTreeSet<_> = lost.iter().map(|one| &one.topic).collect();
             assert!(!has_unnamed_gap && missed.collect::<BTreeSet<_>>() == losers, "{what}: a false gap");
+        }
+    }
+
+    /// The position of each topic's newest retained message.
+    fn latest_values(&self) -> BTreeMap<TopicName, Position> {
+        let topics = self.replica.machine.topics.all();
+        topics.filter_map(|topic| Some((topic.name.clone(), topic.retained.newest()?.position))).collect()
+    }
+
+    /// Applies the changes since a position to the latest values of that time.
+    fn update(&self, values: &mut BTreeMap<TopicName, Position>, since: Position) {
+        let machine = &self.replica.machine;
+        let upto = machine.position().next();
+        let selection = Selection::pattern(Pattern::parse("t:**").expect("a pattern"));
+        let mut scan = ChangeScan::new(Arc::new(selection), since, upto, None);
+        loop {
+            while scan.step(machine).is_some() {}
+            let Some(topic) = scan.topics().next().cloned() else { return };
+            let change = machine.change_since(&topic, since, upto).expect("a change");
+            match change.newest {
+                Some(newest) => values.insert(topic.clone(), newest.position()),
+                None => values.remove(&topic),
+            };
+            scan.advance_past(&topic);
         }
     }
 }
@@ -164,4 +192,25 @@ fn a_resume_among_many_topics_finds_each_message_or_reports_its_loss() {
         model.check(&pattern, cursors[rng.usize(..cursors.len())]);
     }
     model.check("t:**", 0);
+}
+
+#[test]
+fn the_changes_since_a_position_bring_the_latest_values_up_to_date_also_after_a_restart() {
+    let (mut model, mut rng) = (Model::default(), Rng::with_seed(1));
+    model.apply(policies().chain([Command::Upgrade(FormatVersion::NEWEST)]));
+    model.apply((0..TOPICS).map(numbered).map(publish));
+
+    let mut values = model.latest_values();
+    for round in 0..12 {
+        let since = model.replica.machine.position();
+        let stirred = rng.choose_multiple(0..TOPICS, 16).into_iter().map(numbered);
+        model.apply(stirred.flat_map(|topic| stir(&mut rng, topic)));
+        if round % 4 == 3 {
+            model.replica.checkpoint();
+            model.replica.restart();
+        }
+
+        model.update(&mut values, since);
+        assert!(values == model.latest_values(), "other values in round {round}");
+    }
 }

@@ -504,6 +504,7 @@ fn describe_event(event: &Event) -> String {
     match event {
         Event::TopicCreated { name, position } => format!("{name} created after {position}"),
         Event::TopicDeleted { name, position } => format!("{name} deleted after {position}"),
+        Event::TopicEmptied { name, position } => format!("{name} emptied after {position}"),
         Event::Published(message) => {
             format!("{} {}#{} {}", message.position, message.topic, message.seq, message.value.as_str())
         }

@@ -8,6 +8,7 @@
 
 pub(super) mod deleted_message_times;
 pub(super) mod dropped_tombstones;
+pub(super) mod emptied_topics;
 pub(super) mod expiry;
 mod id_hints;
 pub(super) mod key_counts;

@@ -50,6 +50,10 @@ impl RetainedMessages {
         }
     }
 
+    pub(in crate::state) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     pub(in crate::state) fn len(&self) -> u64 {
         let seqs = self.numbers();
         seqs.end - seqs.start
