@@ -180,6 +180,34 @@ async fn a_reader_that_falls_behind_skips_to_the_newest_values_and_then_gets_eve
 }
 
 #[tokio::test]
+async fn a_small_round_is_sent_without_yielding_so_that_no_topic_changes_meanwhile() {
+    let api = start().await;
+    publish(&api, couriers(0..500), 1).await;
+    let mut reader = Reader::new(&api);
+    reader.connect().await;
+    assert_eq!(reader.next().await, "reset");
+
+    while reader.next().now_or_never().is_some() {}
+    assert_eq!(reader.values.len(), 500);
+}
+
+#[tokio::test]
+async fn the_time_that_a_stream_waits_for_the_node_does_not_make_its_reader_skip_messages() {
+    let api = start().await;
+    publish(&api, ["c:a"], 0).await;
+    let mut reader = Reader::new(&api);
+    reader.connect().await;
+    assert_eq!([reader.next().await, reader.next().await], ["reset", "c:a=0"]);
+
+    // The reader asks for more, and the stream yields at the end of its round. It isn't run again for a second.
+    assert!(reader.next().now_or_never().is_none());
+    publish(&api, ["c:a"], 1).await;
+    publish(&api, ["c:a"], 2).await;
+    stall().await;
+    assert_eq!([reader.next().await, reader.next().await, reader.next().await], ["ready", "c:a=1", "c:a=2"]);
+}
+
+#[tokio::test]
 async fn every_topic_gets_its_turn_although_all_keep_changing_and_connections_keep_breaking() {
     let api = start().await;
     let mut reader = Reader::new(&api);

@@ -89,6 +89,7 @@ pub(crate) struct Overload {
     handshakes: AdmissionQueue,
     streams: AdmissionQueue,
     turns: Turns,
+    round_turns: Turns,
     pub(crate) unchecked_streams: UncheckedStreams,
     state: Mutex<State>,
 }
@@ -122,6 +123,7 @@ impl Overload {
             handshakes: AdmissionQueue::new(CPU_BURST),
             streams: AdmissionQueue::new(CPU_BURST),
             turns: Turns::new(),
+            round_turns: Turns::new(),
             unchecked_streams: UncheckedStreams::default(),
             state: state.into(),
         }
@@ -140,6 +142,11 @@ impl Overload {
     /// Waits until a new connection's request for a stream may be parsed.
     pub(crate) async fn wait_to_parse(&self) {
         self.turns.wait().await;
+    }
+
+    /// Waits until a stream of the latest values may begin a round.
+    pub(crate) async fn wait_to_begin_round(&self) {
+        self.round_turns.wait_without_limit().await;
     }
 
     /// Waits until a request for a stream may be handled. `request_bytes` is the memory that it occupies meanwhile.

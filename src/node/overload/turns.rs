@@ -3,7 +3,7 @@
 //! A node must parse every request for a stream, reject those that it can't serve, and continue those whose sessions were
 //! checked. Each step is cheap, but thousands of them in the run queue would keep a small node from delivering for seconds.
 //! These steps therefore wait here for their *turn*, and enter the run queue in small batches. They still get all CPU time
-//! that is left over.
+//! that is left over. The rounds of streams of the latest values take turns too, in a queue of their own.
 
 use std::time::Duration;
 
@@ -30,12 +30,14 @@ impl Turns {
         Self { batch: Semaphore::new(BATCH_SIZE) }
     }
 
-    /// Waits until the earlier callers have had their turns, and other tasks have had a chance to run.
+    /// Waits for a turn, but no longer than [`TURN_WAIT_MAX`].
     pub(super) async fn wait(&self) {
-        let turn = async {
-            let _permit = self.batch.acquire().await.expect("the semaphore is never closed");
-            yield_now().await;
-        };
-        let _ = timeout(TURN_WAIT_MAX, turn).await;
+        let _ = timeout(TURN_WAIT_MAX, self.wait_without_limit()).await;
+    }
+
+    /// Waits until the earlier callers have had their turns, and other tasks have had a chance to run.
+    pub(super) async fn wait_without_limit(&self) {
+        let _permit = self.batch.acquire().await.expect("the semaphore is never closed");
+        yield_now().await;
     }
 }

@@ -167,7 +167,11 @@ impl Stream {
                 // An early heartbeat is always a comment, which is the cheapest to write.
                 Phase::Live if early_heartbeat.is_pending() => None,
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
-                Phase::Waiting { .. } | Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => None,
+                Phase::Waiting { .. }
+                | Phase::TopicSearch(_)
+                | Phase::History { .. }
+                | Phase::RoundDue
+                | Phase::Round(_) => None,
             };
             match resume_at {
                 Some(resume_at) => {

@@ -5,6 +5,9 @@
 //! only when the connection is ready for it. The first round sends all topics, and so does a round that begins before
 //! the oldest deletion that the node remembers. Such a round begins with `repl.reset`.
 //!
+//! A round costs many times as much as live delivery, and leads back to it only if it is quick. Streams therefore begin
+//! their rounds in turns, a few at a time, and a small round runs without yielding.
+//!
 //! The node keeps nothing between two connections: each [`EventId`] says how far the round has come.
 //!
 //! Invariants:
@@ -19,14 +22,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::lag::Lag;
 use super::{Phase, Start, Stream};
 use crate::broker::frame::{self, Control, GapReason};
 use crate::domain::{Backlog, EventId, Message, Position, RoundProgress, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{ChangeScan, Machine, PageLimit, TopicChange};
+use crate::state::{ChangeScan, Machine, PageLimit, Search, TopicChange};
 
-/// How long live messages may wait for a reader before it skips them.
-const LAG_MAX: Duration = Duration::from_millis(500);
+/// How long a stream may begin further rounds without waiting for another turn. A distant reader needs several round trips
+/// for its first round, and then a few shorter rounds.
+const TURN_LENGTH: Duration = Duration::from_secs(2);
 
 /// A page ages while it is written, so it is small: a quarter of a second at 500 kbit/s.
 const PAGE_LIMIT: PageLimit = PageLimit { messages: 32, bytes: 8 * 1024 };
@@ -44,19 +49,17 @@ pub(crate) struct LatestRequest {
 /// The state that is specific to a stream of the latest values.
 #[derive(Debug)]
 pub(super) struct Latest {
-    opened: Instant,
     /// What the reader lacks before the stream's position. It is `None` while the stream is live.
     backlog: Option<Backlog>,
     /// The topics that were sent with a change from after the start of their round, and the position of that change.
     /// The next round doesn't repeat it.
     sent_ahead: BTreeMap<TopicName, Position>,
-    /// A position that the broker had reached, and since when the live stream has been on its way there.
-    lag: Option<(Position, Instant)>,
+    pub(super) lag: Lag,
+    turn_began: Option<Instant>,
 }
 
 #[derive(Debug)]
 pub(super) struct Round {
-    started: Instant,
     since: Position,
     /// After the round, the reader has every topic as of this position or later.
     upto: Position,
@@ -64,6 +67,8 @@ pub(super) struct Round {
     is_resumed: bool,
     scan: ChangeScan,
     page_limit: PageLimit,
+    /// The work of searching that the client has yet to be charged for.
+    uncharged_work: usize,
 }
 
 /// What a round does next.
@@ -79,12 +84,7 @@ enum Step {
 
 impl Latest {
     pub(super) fn new(LatestRequest { backlog }: LatestRequest) -> Self {
-        Self { opened: Instant::now(), backlog, sent_ahead: BTreeMap::new(), lag: None }
-    }
-
-    /// Notes a live delivery, at a time when the broker has reached `newest`.
-    pub(super) fn note_delivery(&mut self, newest: Position) {
-        self.lag.get_or_insert_with(|| (newest, Instant::now()));
+        Self { backlog, sent_ahead: BTreeMap::new(), lag: Lag::default(), turn_began: None }
     }
 }
 
@@ -105,7 +105,7 @@ impl Stream {
             Start::Cursor(cursor) if cursor.epoch == self.node.epoch() => cursor.position,
             Start::Cursor(_) | Start::Now | Start::Earliest | Start::Since(_) => return self.forget_cursor(),
         };
-        if self.position > from { self.begin_waiting_for_cursor() } else { self.begin_round() }
+        if self.position > from { self.begin_waiting_for_cursor() } else { self.request_round() }
     }
 
     /// Sends all topics to a reader that has no valid cursor.
@@ -118,40 +118,58 @@ impl Stream {
         let Some(latest) = &mut self.latest else { return };
         latest.backlog = Some(Backlog::default());
         latest.sent_ahead.clear();
-        self.begin_round();
+        self.request_round();
     }
 
     /// Leaves live delivery if messages have waited too long for the reader.
     pub(super) fn skip_ahead_if_lagging(&mut self) {
         let Some(latest) = &mut self.latest else { return };
-        let Some((target, since)) = latest.lag else { return };
+        if !matches!(self.phase, Phase::Live) || !latest.lag.is_measuring() {
+            return;
+        }
 
         if self.subscription.resume_position().is_some() {
-            latest.lag = None;
-        } else if since.elapsed() > LAG_MAX {
+            latest.lag.clear();
+        } else if latest.lag.is_too_slow_at(self.position) {
             self.mark_slow();
-            self.begin_round();
-        } else if self.position >= target {
-            latest.lag = None;
+            self.request_round();
         }
     }
 
-    pub(super) fn begin_round(&mut self) {
+    pub(super) fn request_round(&mut self) {
         let Some(latest) = &mut self.latest else { return };
-        let backlog = latest.backlog.get_or_insert(Backlog { since: self.position, progress: None });
-        let Backlog { since, progress } = backlog.clone();
+        latest.backlog.get_or_insert(Backlog { since: self.position, progress: None });
+        self.phase = Phase::RoundDue;
+    }
+
+    /// Waits for the stream's turn, and begins a round. A poll needs no turn, since it ends before it could fall behind.
+    pub(super) async fn begin_round_in_turn(&mut self) {
+        let is_poll = self.is_poll();
+        let Some(latest) = &mut self.latest else { return };
+        let has_turn = latest.turn_began.is_some_and(|began| began.elapsed() < TURN_LENGTH);
+        if !has_turn && !is_poll {
+            self.node.overload().wait_to_begin_round().await;
+            latest.turn_began = Some(Instant::now());
+        }
+        self.begin_round();
+    }
+
+    fn begin_round(&mut self) {
+        let Some(latest) = &mut self.latest else { return };
+        let Backlog { since, progress } = latest.backlog.clone().expect("a due round has a backlog");
         latest.sent_ahead.retain(|_, position| since < *position);
-        latest.lag = None;
 
         let subscribed_at = self.subscription.resubscribe();
         self.position = self.position.max(subscribed_at);
+        latest.lag.clear();
+        latest.lag.aim_at(self.position);
         self.registration.record_retained_messages_omitted(self.position);
 
         let is_resumed = progress.is_some();
         let upto = progress.as_ref().map_or(subscribed_at.max(since), |progress| progress.upto);
         let scan =
             ChangeScan::new(Arc::clone(&self.selection), since, upto, progress.map(|progress| progress.last_topic));
-        let round = Round { started: Instant::now(), since, upto, is_resumed, scan, page_limit: PAGE_LIMIT };
+        let round = Round { since, upto, is_resumed, scan, page_limit: PAGE_LIMIT, uncharged_work: 0 };
         self.phase = Phase::Round(Box::new(round));
 
         if since == Position::ZERO && !is_resumed {
@@ -166,11 +184,20 @@ impl Stream {
         match self.node.inner.consensus.replica().read(|machine| round.next_step(machine, &latest.sent_ahead)) {
             Step::StartOver => self.start_over(),
             Step::Searched { work } => {
-                self.charge_cpu_time(work).await;
+                // Charging yields, and topics change meanwhile. So a small search is charged only after its round.
+                round.uncharged_work += work;
+                if round.uncharged_work >= Search::NAMES_PER_STEP {
+                    let work = std::mem::take(&mut round.uncharged_work);
+                    self.charge_cpu_time(work).await;
+                }
                 self.keep_alive();
             }
             Step::Send(page) => self.send_changes(page).await?,
-            Step::Finish => self.finish_round(),
+            Step::Finish => {
+                let work = round.uncharged_work;
+                self.finish_round();
+                self.charge_cpu_time(work).await;
+            }
         }
         Ok(())
     }
@@ -259,17 +286,16 @@ impl Stream {
     fn finish_round(&mut self) {
         let is_poll = self.is_poll();
         let (Phase::Round(round), Some(latest)) = (&self.phase, &mut self.latest) else { return };
-        let Round { started, since, upto, is_resumed, .. } = **round;
+        let Round { since, upto, is_resumed, .. } = **round;
 
         if !is_resumed && self.position <= self.subscription.start_position() {
             latest.backlog = None;
-            latest.lag = Some((self.position, started));
             return self.go_live();
         }
 
         // A fast reader goes live after another short round, and `repl.ready` then says that it gets every message.
         latest.backlog = Some(Backlog { since: upto, progress: None });
-        let is_slow = latest.opened.elapsed() > LAG_MAX;
+        let is_slow = latest.lag.has_written_for_long();
         // A resumed round leaves the reader as of long ago, but one that began with `repl.reset` needs its `repl.ready`.
         if (is_slow || is_poll) && (!is_resumed || since == Position::ZERO) {
             self.announce_ready(upto);
@@ -277,7 +303,7 @@ impl Stream {
         if is_slow {
             self.mark_slow();
         }
-        self.begin_round();
+        self.request_round();
     }
 }
 

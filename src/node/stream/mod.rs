@@ -26,6 +26,7 @@ mod control;
 mod ending;
 mod heartbeat;
 mod hub;
+mod lag;
 mod latest;
 mod listing;
 mod poll;
@@ -160,6 +161,8 @@ enum Phase {
         upto: Position,
         gap_reason: GapReason,
     },
+    /// Waits for its turn to begin a round.
+    RoundDue,
     /// Sends the newest message of each topic that has changed.
     Round(Box<Round>),
     Live,
@@ -343,6 +346,10 @@ impl Stream {
     /// Returns the next chunk to write, or `None` at the stream's end. A long member list takes several chunks. While
     /// this call waits, the broker may write live messages straight to `connection`.
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
+        if let Some(latest) = &mut self.latest {
+            latest.lag.end_write();
+        }
+
         loop {
             if let Some(reassembly) = self.reassembly() {
                 let Some(chunk) = Box::pin(self.continue_reassembly(reassembly)).await else { continue };
@@ -390,6 +397,10 @@ impl Stream {
                     Ok(())
                 }
                 Phase::History { .. } => Box::pin(self.send_history_page()).await,
+                Phase::RoundDue => {
+                    Box::pin(self.begin_round_in_turn()).await;
+                    Ok(())
+                }
                 Phase::Round(_) => Box::pin(self.continue_round()).await,
                 Phase::Live if self.is_poll() => Box::pin(self.wait_for_poll_events()).await,
                 Phase::Live => self.wait_for_live_events(connection).await,
@@ -411,6 +422,9 @@ impl Stream {
     fn record_sent(&mut self, chunk: Chunk) -> Chunk {
         self.last_sent = Instant::now();
         self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
+        if let Some(latest) = &mut self.latest {
+            latest.lag.begin_write(self.last_sent);
+        }
         if self.early_heartbeat.is_pending() {
             self.reset_timer();
         }
@@ -421,8 +435,13 @@ impl Stream {
         let is_slow = || self.replay.as_ref().is_some_and(|replay| replay.slow_stream_guard.is_some());
         match self.phase {
             Phase::Waiting { .. } => StreamPhase::Waiting,
-            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) if is_slow() => StreamPhase::CatchingUp,
-            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => StreamPhase::History,
+            Phase::TopicSearch(_) | Phase::History { .. } | Phase::RoundDue | Phase::Round(_) => {
+                if is_slow() {
+                    StreamPhase::CatchingUp
+                } else {
+                    StreamPhase::History
+                }
+            }
             Phase::Live => StreamPhase::Live,
         }
     }
@@ -451,7 +470,7 @@ impl Stream {
                     self.position = self.position.max(position);
                     self.push_messages(chunk);
                     if let Some(latest) = &mut self.latest {
-                        latest.note_delivery(self.node.inner.broker.position());
+                        latest.lag.aim_at(self.node.inner.broker.position());
                     }
                     if self.ends_with_topic && self.node.inner.broker.may_include_final_message(position) {
                         self.end_if_topic_ended();

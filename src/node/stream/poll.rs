@@ -218,8 +218,8 @@ impl Stream {
             Phase::Waiting { .. } => {
                 poll.deadline.max(poll.opened + VALIDATE_CURSOR_AFTER + LEADER_TIMEOUT) <= Instant::now()
             }
-            Phase::Round(_) if self.has_sent_ready_event && poll.deadline <= Instant::now() => true,
-            Phase::TopicSearch(_) | Phase::History { .. } | Phase::Round(_) => self
+            Phase::RoundDue | Phase::Round(_) if self.has_sent_ready_event && poll.deadline <= Instant::now() => true,
+            Phase::TopicSearch(_) | Phase::History { .. } | Phase::RoundDue | Phase::Round(_) => self
                 .replay
                 .as_ref()
                 .is_some_and(|replay| replay.bytes_sent >= HISTORY_BYTES_MAX.min(self.history_bytes_max)),

@@ -65,7 +65,7 @@ impl Stream {
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
         if self.is_latest() {
-            return self.begin_round();
+            return self.request_round();
         }
 
         let upto = self.subscription.resubscribe();
