@@ -85,15 +85,21 @@ pub(super) fn skip_unpublishable(lines: &mut Vec<Line>) {
 /// # Errors
 /// Returns `error` if it has any other cause, such as a missing permission.
 pub(super) fn skip_rejected(batch: &mut Vec<(u64, String)>, error: anyhow::Error) -> anyhow::Result<()> {
-    if let Some(rejection @ ClientError::Problem { status, .. }) = error.downcast_ref()
+    if let Some((index, rejection @ ClientError::Problem { status, .. })) = rejected_line(batch, &error)
         && matches!(status.as_u16(), 400 | 413)
-        && let Some(line) = rejection.line().filter(|line| (1..=batch.len()).contains(line))
     {
-        let (number, _) = batch.remove(line - 1);
+        let (number, _) = batch.remove(index);
         report_skipped(number, rejection);
         return Ok(());
     }
     Err(error)
+}
+
+/// The index of the line for which a node has rejected a batch, and the rejection.
+pub(super) fn rejected_line<'a>(batch: &[(u64, String)], error: &'a anyhow::Error) -> Option<(usize, &'a ClientError)> {
+    let rejection: &ClientError = error.downcast_ref()?;
+    let index = rejection.line()?.checked_sub(1)?;
+    (index < batch.len()).then_some((index, rejection))
 }
 
 pub(super) fn report_skipped(line: u64, reason: impl Display) {

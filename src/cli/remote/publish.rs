@@ -44,7 +44,8 @@ Examples:
 
 Each message is sent with an idempotency key (--key, or a random one), so that it is stored only once even if it has \
 to be sent again. With --lines and --jsonl, lines that are available at the same time go in one batch, which is stored \
-atomically. A batch has up to 1,000 lines, or fewer after a network or proxy error.
+atomically. A batch has up to 1,000 lines, or fewer after a network or proxy error. If a line is rejected, exactly the lines \
+before it have been published.
 
 With --jsonl and no TOPIC, the whole input is one batch: it is sent when the input ends. Nothing is sent if the input \
 has more than 1,000 lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. The input is then no \
@@ -210,8 +211,14 @@ async fn publish_all(
 
     let mut published = 0;
     let mut batch = Vec::new();
+    // The error of a bad line, which is reported once the lines before it are published.
+    let mut bad_line = None;
     loop {
         while batch.is_empty() {
+            if let Some(error) = bad_line {
+                return Err(with_progress(error, published));
+            }
+
             let mut lines = match atomic {
                 Atomic::Yes => only_batch(&mut lines, template).await.context("nothing was published")?,
                 Atomic::No => next_batch(&mut lines, template).await,
@@ -222,16 +229,22 @@ async fn publish_all(
             if skips_invalid {
                 invalid::skip_unpublishable(&mut lines);
             }
-            let valid = |Line { number, text }| anyhow::Ok((number, text.with_context(|| refused(number))?));
-            let lines: anyhow::Result<_> = lines.into_iter().map(valid).collect();
-            batch = lines.map_err(|error| with_progress(error, published))?;
+            (batch, bad_line) = split_at_bad_line(lines);
         }
 
         let result = match publish(client, route, &batch, atomic).await {
             Err(error) if skips_invalid => invalid::skip_rejected(&mut batch, error).map(|()| Vec::new()),
             result => result,
         };
-        let stored = result.map_err(|error| with_progress(error, published))?;
+        let stored = match result {
+            Ok(stored) => stored,
+            Err(error) if let (Atomic::No, Some((index, _))) = (atomic, invalid::rejected_line(&batch, &error)) => {
+                batch.truncate(index);
+                bad_line = Some(error);
+                continue;
+            }
+            Err(error) => return Err(with_progress(error, published)),
+        };
         batch.drain(..stored.len());
         published += stored.len();
 
@@ -242,6 +255,18 @@ async fn publish_all(
                 .context("can't write the output")?;
         }
     }
+}
+
+/// Returns the numbered lines before the first bad one, and that line's error.
+fn split_at_bad_line(lines: Vec<Line>) -> (Vec<(u64, String)>, Option<anyhow::Error>) {
+    let mut good = Vec::new();
+    for Line { number, text } in lines {
+        match text {
+            Ok(text) => good.push((number, text)),
+            Err(error) => return (good, Some(error.context(refused(number)))),
+        }
+    }
+    (good, None)
 }
 
 /// Says how much was published before an error.

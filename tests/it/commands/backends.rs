@@ -102,6 +102,25 @@ async fn pub_with_batches_publishes_multi_topic_lines_before_stdin_is_closed() {
 }
 
 #[tokio::test]
+async fn pub_publishes_exactly_the_lines_before_a_bad_one() {
+    let cluster = cluster_with_topics(&[]).await;
+    let unknown_field = "{\"topic\": \"b\", \"valeu\": 1}\n";
+    let missing_topic = line("c", 1);
+    let bad_lines = [("{\"topic\n", 2), (unknown_field, 1), (&missing_topic, 5)];
+
+    for (count, (bad_line, code)) in (1..).zip(bad_lines) {
+        // A node names the later line first, since it parses a batch before it looks for the topics.
+        let lines = line("a", 1).repeat(399) + bad_line + &line("a", 2).repeat(99) + unknown_field;
+        fs::write(cluster.path("lines"), lines).expect("written");
+        let expected = ["only 399 messages published", "line 400"];
+        assert_fails(&cluster, "pub --jsonl --batches --file lines", code, &expected).await;
+
+        let stored = output_of(&cluster, &format!("{ALL} --format {{value}}")).await;
+        assert!(stored == "1\n".repeat(399 * count), "{} lines after {bad_line}", stored.lines().count());
+    }
+}
+
+#[tokio::test]
 async fn sub_resumes_after_the_last_message_that_it_printed() {
     let cluster = cluster_with_topics(&[]).await;
     let file = cluster.path("cursor");
