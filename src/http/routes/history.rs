@@ -124,7 +124,8 @@ pub(crate) async fn page(
 
     let query = HistoryQuery { after, before, limit, reverse };
     let (count, bytes) = app.node.measure_page(&topic.name, query);
-    let reservation = room.reserve(bytes + count * MESSAGE_FIELDS_BYTES).await;
+    let page_bytes = bytes + count * MESSAGE_FIELDS_BYTES;
+    let reservation = room.reserve(page_bytes).await;
 
     let HistoryPage { messages, next } = match app.node.history(&topic.name, query).await {
         // An inbox has no topic until its first message.
@@ -132,7 +133,9 @@ pub(crate) async fn page(
         page => page?,
     };
 
-    let mut page = String::from(r#"{"messages":["#);
+    // A string that grows by doubling would take up to twice the memory that is accounted for, even after shrinking.
+    let mut page = String::with_capacity(page_bytes);
+    page.push_str(r#"{"messages":["#);
     for (index, message) in messages.into_iter().enumerate() {
         if index > 0 {
             page.push(',');
