@@ -8,7 +8,7 @@
 //!
 //! Requests run on the current runtime. Streams, and connections that haven't sent a request yet, run on a second one:
 //! there may be thousands, mostly idle, and neither publishes nor Raft must wait behind them. An HTTP/2 connection also runs
-//! there until it carries a permitted write.
+//! there until it carries a permitted write, and its requests until one of them is permitted.
 
 mod admission;
 mod body;

@@ -125,7 +125,11 @@ async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
 const REFUSALS: &str = "repl_http_refusals_total{setting=\"memory-without-permission\"}";
 
 /// Sends requests at once on a connection that has no room for the body of a response. Returns the responses' heads.
-async fn leave_unread(server: &Server, path: &str, count: usize) -> Vec<Result<Response<RecvStream>, h2::Error>> {
+pub(super) async fn leave_unread(
+    server: &Server,
+    path: &str,
+    count: usize,
+) -> Vec<Result<Response<RecvStream>, h2::Error>> {
     let handshake = Builder::new().initial_window_size(0).handshake::<_, Bytes>(server.connect().await.0);
     let (mut client, connection) = handshake.await.expect("HTTP/2");
     tokio::spawn(connection);

@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
+use super::http2::leave_unread;
 use super::sockets::{Server, connect_http_2, get_over_http_2};
 use super::*;
 use crate::forward_auth::{Arrival, ForwardAuth};
@@ -153,6 +154,17 @@ async fn after_its_first_publish_an_http_2_connection_can_publish_while_stream_t
     publish("second").await;
     drop(busy);
     read_until(&mut stream, "second").await;
+}
+
+#[tokio::test]
+async fn http_2_requests_stay_on_the_stream_threads_until_one_of_their_connection_is_permitted() {
+    const REQUESTS: usize = 50;
+    let thread = StreamThread::start();
+    let server = Server::with_stream_runtime(Limits::default(), None, thread.handle()).await;
+
+    let _responses = leave_unread(&server, "/livez", REQUESTS).await;
+    let tasks = thread.handle().metrics().num_alive_tasks();
+    assert!(tasks > REQUESTS, "{tasks}");
 }
 
 #[tokio::test]

@@ -71,9 +71,11 @@ pub(super) fn spawn<S: Service, I: Io>(
     let server = Arc::clone(client.server);
     server.attach_client_info(&mut head, remote, &client.admission, &client.budget);
 
-    // When thousands of streams reconnect at once, publishes must not queue behind their requests.
+    // Publishes and Raft must not queue behind thousands of reconnecting streams, or behind a flood of requests without
+    // permission.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
-    let runtime = if is_stream { &client.server.stream_runtime } else { &client.server.request_runtime };
+    let is_known = client.budget.permitted() > Permitted::Nothing;
+    let runtime = if is_stream || !is_known { &client.server.stream_runtime } else { &client.server.request_runtime };
 
     let (body, first_body_read, response_end, receiving) = if stream.is_end_stream() {
         (Body::empty(), None, None, None)
