@@ -67,8 +67,9 @@ impl RetainedMessages {
         }
     }
 
-    // This and the next two functions return a reference into either `self` or the heap. Rust 1.100 miscompiles such a
-    // function if it inlines it for a topic on the stack: the release build read the address in `Queued` as a position.
+    // This and the next two functions return a reference into either `self` or the heap. If such a function is inlined
+    // after a store to `self`, LLVM 23's pass GVN may return the stored value in place of the one on the heap: the release
+    // build read the address in `Queued` as a position. See tests/it/builds/programs/miscompiled.rs.
     #[inline(never)]
     pub(in crate::state) fn oldest(&self) -> Option<&MessageMeta> {
         match &self.0 {

@@ -9,6 +9,7 @@
 //! | `REPL_BUILDS_SEED` | The seed of the workload. |
 
 mod answers;
+mod compiler;
 mod workload;
 
 use std::collections::BTreeSet;
