@@ -6,12 +6,17 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 )
 
 // An address is one of Config.URLs: that of a node, or of a proxy.
 type address struct {
 	base string // The URL, without a final slash.
 	host string // Names the address in errors and logs, which must not show a password.
+	pool pool
+
+	// silentSince is when the first of the requests was sent that were cancelled since the latest response, or nil.
+	silentSince atomic.Pointer[time.Time]
 }
 
 // An addressRing has a client's addresses, and knows which one is in use. It is safe for concurrent use.

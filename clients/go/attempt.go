@@ -110,13 +110,18 @@ func (a *attempt) probe() bool {
 func (a *attempt) send(r request, silenceMax time.Duration) (*response, error) {
 	a.requestBytes = len(r.target) + len(r.body)
 
+	sentAt := time.Now()
 	watchdog := startWatchdog(a.ctx, a.timeouts.forHeaders(len(r.body), a.earlierTimeouts))
 	received, err := a.do(watchdog.ctx, r)
 	watchdog.disarm()
 	if err != nil {
 		defer watchdog.cancel()
+		if watchdog.ctx.Err() != nil {
+			a.client.noteSilence(a.ctx, a.address, sentAt)
+		}
 		return nil, a.connectionFailure(watchdog, err)
 	}
+	a.address.silentSince.Store(nil)
 
 	response := &response{
 		status:     received.StatusCode,
@@ -134,6 +139,11 @@ func (a *attempt) send(r request, silenceMax time.Duration) (*response, error) {
 
 // do builds the HTTP request, and sends it.
 func (a *attempt) do(ctx context.Context, r request) (*http.Response, error) {
+	ctx, err := a.address.pool.enter(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	outgoing, err := http.NewRequestWithContext(ctx, r.method, a.address.base+r.target, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -146,10 +156,6 @@ func (a *attempt) do(ctx context.Context, r request) (*http.Response, error) {
 	if a.token != "" {
 		outgoing.Header.Set("Authorization", "Bearer "+a.token)
 	}
-
-	// With HTTP/2, a request that times out leaves its connection in the pool, although that may be dead.
-	outgoing.Close = a.earlierTimeouts > 0
-
 	return a.client.transport.http.Do(outgoing)
 }
 
@@ -170,6 +176,10 @@ func (a *attempt) readProblem(r *response) error {
 // body, which may echo the token.
 func (a *attempt) unexpectedResponse(r *response) error {
 	if r.readErr != nil {
+		// The end of the caller's context says nothing here, since that is how every stream ends.
+		if r.watchdog.ctx.Err() != nil && a.ctx.Err() == nil {
+			a.client.retireConnections(a.address)
+		}
 		return a.connectionFailure(r.watchdog, r.readErr)
 	}
 
@@ -182,17 +192,17 @@ func (a *attempt) unexpectedResponse(r *response) error {
 	}
 }
 
-// connectionFailure returns the failure for an error of the HTTP client. If the watchdog has caused that error, it also
-// closes the idle connections: whatever has silenced this one has probably silenced those too.
+// connectionFailure returns the failure for an error of the HTTP client.
 func (a *attempt) connectionFailure(w *watchdog, cause error) error {
 	if w.ctx.Err() == nil {
 		return &Error{Code: codeUnreachable, Detail: cause.Error(), cause: cause}
 	}
+	return timeoutAt(a.address)
+}
 
-	if a.ctx.Err() == nil {
-		a.client.transport.closeIdleConnections()
-	}
-	return &Error{Code: codeTimeout, Detail: a.address.host + ": no answer in time"}
+// timeoutAt returns the failure for an address that has been silent for too long.
+func timeoutAt(silent *address) error {
+	return &Error{Code: codeTimeout, Detail: silent.host + ": no answer in time"}
 }
 
 // noteBroker records that the broker has answered.

@@ -142,13 +142,15 @@ func TestRetries(t *testing.T) {
 
 	simulate(t, "a silent stream is resumed, but a slow loop keeps its stream", func(t *testing.T) {
 		var streams counter
-		server := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		routes := http.NewServeMux()
+		routes.HandleFunc("/sse", func(w http.ResponseWriter, r *http.Request) {
 			n := streams.Add(1)
 			w.Header().Set("Content-Type", "text/event-stream")
 			fmt.Fprintf(w, "id: e-%d\ndata: {\"value\": %q}\n\n", n, r.FormValue("after"))
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
-		}))
+		})
+		server := httptest.NewTestServer(t, routes)
 		began := time.Now()
 		client := connect(t, Config{URLs: []string{"http://a.invalid"}, HTTPClient: server.Client()})
 		for message := range client.Subscribe(t.Context(), fromEarliest("a")) {
