@@ -20,7 +20,7 @@ type batch struct {
 	// firstSentAt is the time of the first attempt that may have stored the messages, or zero.
 	firstSentAt time.Time
 
-	// combined is what a combined request has done with the batch. It is zero if there was none.
+	// combined is what a combined request has done with the batch. Only that request may touch it until it is done.
 	combined combinedOutcome
 }
 
@@ -67,6 +67,15 @@ func (b *batch) request() request {
 		contentType: ndjson,
 		body:        bytes.Join(b.messages, []byte("\n")),
 	}
+}
+
+// bytes returns the size of the messages, with a comma or a newline for each.
+func (b *batch) bytes() int {
+	size := 0
+	for _, message := range b.messages {
+		size += len(message) + 1
+	}
+	return size
 }
 
 // noteFailure records that the attempt which began at sentAt has brought no acks. err is the reason, if known.

@@ -5,6 +5,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,8 +22,19 @@ type combinedRequest struct {
 	messageCount int
 	bytes        int // What the body would have if each batch had a line of its own.
 
-	// done is closed once each batch has its outcome. From add until then, only the request may touch a batch.
-	done chan struct{}
+	// The request has no caller's context, since it serves them all. It is cancelled when the last of them has left.
+	ctx     context.Context
+	cancel  context.CancelFunc
+	callers atomic.Int64
+
+	inFlight atomic.Pointer[flight] // Nil while the request waits for the slot, a token or a permit.
+	done     chan struct{}          // Is closed once each batch has its outcome.
+}
+
+// A flight says where and when a combined request was sent.
+type flight struct {
+	address *address
+	sentAt  time.Time
 }
 
 // A topicLine has the batches of a combined request that go to one topic.
@@ -33,9 +45,9 @@ type topicLine struct {
 
 // A combinedOutcome is what a combined request has done with one batch. Without acks, the batch's call sends it again.
 type combinedOutcome struct {
-	acks    []Ack
-	err     error    // Why there are no acks, if that is known.
-	address *address // Where the request went.
+	acks   []Ack
+	err    error   // Why there are no acks, if that is known.
+	flight *flight // Nil if nothing can have been stored.
 }
 
 // A combinedReply is the broker's response to a combined request, with a result for each line.
@@ -51,8 +63,11 @@ type lineResult struct {
 }
 
 func newCombinedRequest() *combinedRequest {
+	ctx, cancel := context.WithCancel(context.Background())
 	return &combinedRequest{
 		lineByTopic: map[string]*topicLine{},
+		ctx:         ctx,
+		cancel:      cancel,
 		done:        make(chan struct{}),
 	}
 }
@@ -76,6 +91,51 @@ func (r *combinedRequest) add(b *batch) {
 	r.batchCount++
 	r.messageCount += len(b.messages)
 	r.bytes += lineBytes(b)
+	r.callers.Add(1)
+}
+
+// awaitCombined returns what a combined request has done with a batch, or the error of ctx. The call waits for a silent
+// node as long as it would alone, and then leaves the request to those that have more time.
+func (c *Client) awaitCombined(ctx context.Context, r *combinedRequest, b *batch) (combinedOutcome, error) {
+	defer r.leave()
+
+	timeout := c.newTimeouts(ctx, b.calledAt).forHeaders(b.bytes(), 0)
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+
+	for {
+		select {
+		case <-r.done:
+			return b.combined, nil
+		case <-ctx.Done():
+			if sent := r.inFlight.Load(); sent != nil {
+				c.noteSilence(ctx, sent.address, sent.sentAt)
+			}
+			return combinedOutcome{}, ctx.Err()
+		case <-timer.C:
+		}
+
+		// Only the wait for the node counts.
+		sent := r.inFlight.Load()
+		if sent == nil {
+			timer.Reset(timeout)
+			continue
+		}
+		if left := timeout - time.Since(sent.sentAt); left > 0 {
+			timer.Reset(left)
+			continue
+		}
+
+		c.noteSilence(ctx, sent.address, sent.sentAt)
+		return combinedOutcome{err: timeoutAt(sent.address), flight: sent}, nil
+	}
+}
+
+// leave cancels the request if no other call waits for it, so that it doesn't keep its permit at a silent node.
+func (r *combinedRequest) leave() {
+	if r.callers.Add(-1) == 0 {
+		r.cancel()
+	}
 }
 
 // postCombined sends a combined request, and retries only for a token. A lone batch is left to its call.
@@ -85,19 +145,21 @@ func (c *Client) postCombined(r *combinedRequest) {
 		return
 	}
 
-	// The request has no caller's context, since it serves them all.
-	ctx, cancel := context.WithTimeout(c.lifetime, 2*c.config.Timeout)
+	ctx, cancel := context.WithTimeout(r.ctx, 2*c.config.Timeout)
 	defer cancel()
 
 	// An error leaves the batches without an outcome. Their own attempts then report it.
 	_ = c.call(ctx, func(a *attempt) error {
-		sentAt := time.Now()
+		sent := &flight{address: a.address, sentAt: time.Now()}
+		r.inFlight.Store(sent)
+		defer r.inFlight.Store(nil)
+
 		reply, err := a.fetch(r.request(), func(reply combinedReply) bool {
 			return len(reply.Results) == len(r.lines)
 		})
 		if err == nil {
 			for i, line := range r.lines {
-				line.settle(reply.Results[i].outcome(a.address), sentAt)
+				line.settle(reply.Results[i].outcome(sent))
 			}
 			return nil
 		}
@@ -107,12 +169,13 @@ func (c *Client) postCombined(r *combinedRequest) {
 			return err
 		}
 
-		// Without any response, the calls' own attempts had better go to the next address.
-		if failure, ok := errors.AsType[*Error](err); ok && failure.Status == 0 {
+		// The calls' own attempts go where their retries would, if each had sent this request.
+		failure, ok := errors.AsType[*Error](err)
+		if ok && r.ctx.Err() == nil && failure.isTemporary() && isAddressAtFault(failure) {
 			c.addresses.failOver(a.address)
 		}
 		for _, line := range r.lines {
-			line.settle(combinedOutcome{err: err, address: a.address}, sentAt)
+			line.settle(combinedOutcome{err: err, flight: sent})
 		}
 		return nil
 	})
@@ -149,14 +212,13 @@ func (l *topicLine) appendJSON(body []byte) []byte {
 }
 
 // settle divides the outcome of the line among its batches.
-func (l *topicLine) settle(outcome combinedOutcome, sentAt time.Time) {
+func (l *topicLine) settle(outcome combinedOutcome) {
 	acks := outcome.acks
 	for _, b := range l.batches {
-		b.combined = combinedOutcome{err: outcome.err, address: outcome.address}
+		b.combined = combinedOutcome{err: outcome.err, flight: outcome.flight}
 
 		count := len(b.messages)
 		if len(acks) < count {
-			b.noteFailure(sentAt, outcome.err)
 			continue
 		}
 
@@ -166,8 +228,8 @@ func (l *topicLine) settle(outcome combinedOutcome, sentAt time.Time) {
 	}
 }
 
-func (r lineResult) outcome(from *address) combinedOutcome {
-	outcome := combinedOutcome{acks: r.Acks, address: from}
+func (r lineResult) outcome(sent *flight) combinedOutcome {
+	outcome := combinedOutcome{acks: r.Acks, flight: sent}
 	if r.Problem != nil {
 		outcome.err = r.Problem.asError(time.Duration(r.RetryAfterSeconds) * time.Second)
 	}
@@ -176,11 +238,7 @@ func (r lineResult) outcome(from *address) combinedOutcome {
 
 // lineBytes returns the size of a line that has only this batch.
 func lineBytes(b *batch) int {
-	size := len(`{"topic":,"messages":[]}`) + len(appendTopic(nil, b.topic))
-	for _, message := range b.messages {
-		size += len(message) + 1 // A comma follows each message but the last, and a newline follows the line.
-	}
-	return size
+	return len(`{"topic":,"messages":[]}`) + len(appendTopic(nil, b.topic)) + b.bytes()
 }
 
 // appendTopic appends the name of a topic as a JSON string.

@@ -49,7 +49,7 @@ func (c *Client) call(ctx context.Context, send func(*attempt) error) error {
 
 // newCall returns the operation of a call, which the caller must release.
 func (c *Client) newCall(ctx context.Context, calledAt time.Time) *operation {
-	o := c.newOperation(ctx, kindCall)
+	o := c.newOperation(ctx, kindCall, calledAt)
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		o.scope.startRetryTimeout(calledAt)
 	}
@@ -57,12 +57,12 @@ func (c *Client) newCall(ctx context.Context, calledAt time.Time) *operation {
 }
 
 // newOperation returns an operation without a retry timeout, which the caller must release.
-func (c *Client) newOperation(ctx context.Context, kind operationKind) *operation {
+func (c *Client) newOperation(ctx context.Context, kind operationKind, calledAt time.Time) *operation {
 	return &operation{
 		client:   c,
 		kind:     kind,
 		scope:    newScope(ctx, c.lifetime),
-		timeouts: newTimeouts(ctx, c.config.Timeout, len(c.addresses.all)),
+		timeouts: c.newTimeouts(ctx, calledAt),
 		route:    newRoute(c.addresses),
 		renewal:  renewal{tokens: c.tokens},
 	}

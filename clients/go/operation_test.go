@@ -163,6 +163,100 @@ func TestRetries(t *testing.T) {
 	})
 }
 
+func TestDeadlinesInCombinedRequests(t *testing.T) {
+	twoURLs := Config{URLs: []string{"http://a.invalid", "http://b.invalid"}}
+
+	// acknowledge answers a request in which each topic has one message.
+	acknowledge := func(r *http.Request) (*http.Response, error) {
+		if r.URL.Path != "/publishes" {
+			return respond(201, acknowledgement)
+		}
+		lines := strings.Count(string(must(io.ReadAll(r.Body))), "\n")
+		return respond(200, `{"results": [`+strings.Repeat(acknowledgement+",", lines-1)+acknowledgement+"]}")
+	}
+
+	// publishAfterLone makes a lone call, and then calls that share a request. It returns the errors of the latter.
+	publishAfterLone := func(t *testing.T, client *Client, deadlines ...time.Duration) []error {
+		var calls sync.WaitGroup
+		calls.Go(func() { publishWithin(t, client, time.Minute, "lone", 1) })
+		synctest.Wait()
+
+		errs := make([]error, len(deadlines))
+		for i, deadline := range deadlines {
+			calls.Go(func() { errs[i] = publishWithin(t, client, deadline, fmt.Sprint("user:", i), 1) })
+		}
+		calls.Wait()
+		return errs
+	}
+
+	simulate(t, "each call leaves a silent node in time for a slow one, and sends its age", func(t *testing.T) {
+		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {
+			if r.URL.Host == "a.invalid" {
+				return silence(r)
+			}
+			expect(t, r.URL.Query().Has("ageMs"), true)
+			if sleep(r.Context(), 900*time.Millisecond); r.Context().Err() != nil {
+				return silence(r)
+			}
+			return acknowledge(r)
+		})
+		expect(t, publishAfterLone(t, client, 2*time.Second, 8*time.Second, time.Hour), "[<nil> <nil> <nil>]")
+	})
+
+	simulate(t, "a short deadline doesn't end the request of the other calls", func(t *testing.T) {
+		var resent counter
+		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path == "/topics/user:1" {
+				resent.Add(1)
+			}
+			if sleep(r.Context(), time.Second); r.Context().Err() != nil {
+				return silence(r)
+			}
+			return acknowledge(r)
+		})
+		errs := publishAfterLone(t, client, 100*time.Millisecond, time.Minute)
+		expect(t, []any{errors.Is(errs[0], context.DeadlineExceeded), errs[1], resent.Load()}, "[true <nil> 0]")
+	})
+
+	simulate(t, "a gateway's slow error costs a call only one wait", func(t *testing.T) {
+		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path == "/topics/lone" {
+				return silence(r)
+			}
+			if r.URL.Host == "a.invalid" {
+				sleep(r.Context(), 3500*time.Millisecond)
+				return respond(504, "<html>")
+			}
+			if sleep(r.Context(), 2*time.Second); r.Context().Err() != nil {
+				return silence(r)
+			}
+			return acknowledge(r)
+		})
+		expect(t, publishAfterLone(t, client, 8*time.Second, 8*time.Second), "[<nil> <nil>]")
+	})
+
+	simulate(t, "requests that their calls have left don't use up the permits", func(t *testing.T) {
+		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {
+			if r.URL.Host == "a.invalid" {
+				return silence(r)
+			}
+			return acknowledge(r)
+		})
+		var failures counter
+		var calls sync.WaitGroup
+		for i := range 20 * requestsMax {
+			calls.Go(func() {
+				if publishWithin(t, client, 2*time.Second, fmt.Sprint("user:", i), 1) != nil {
+					failures.Add(1)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		calls.Wait()
+		expect(t, failures.Load(), 0)
+	})
+}
+
 func TestTokenFetches(t *testing.T) {
 	counting := func(fetches *counter, err error) Config {
 		return Config{Token: func(context.Context) (string, error) { return fmt.Sprint("token", fetches.Add(1)), err }}

@@ -62,7 +62,7 @@ func (c *Client) PublishAll(ctx context.Context, messages ...NewMessage) ([]Ack,
 // another, or waits for another's retries.
 func (c *Client) publish(ctx context.Context, b *batch) ([]Ack, error) {
 	if b.topic == "" || ctx.Err() != nil {
-		return c.post(ctx, b)
+		return c.post(ctx, b, combinedOutcome{})
 	}
 
 	combined, hasSlot := c.combiner.join(b)
@@ -71,36 +71,34 @@ func (c *Client) publish(ctx context.Context, b *batch) ([]Ack, error) {
 		defer release()
 	}
 	if combined == nil {
-		return c.post(ctx, b)
+		return c.post(ctx, b, combinedOutcome{})
 	}
 
-	select {
-	case <-combined.done:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	outcome, err := c.awaitCombined(ctx, combined, b)
+	if err != nil || outcome.acks != nil {
+		return outcome.acks, err
 	}
-	if b.combined.acks != nil {
-		return b.combined.acks, nil
+	if outcome.flight != nil {
+		b.noteFailure(outcome.flight.sentAt, outcome.err)
 	}
 
-	acks, err := c.post(ctx, b)
-	if err == nil && blamesCombining(b.combined.err) {
+	acks, err := c.post(ctx, b, outcome)
+	if err == nil && blamesCombining(outcome.err) {
 		c.combiner.beginPause()
 	}
 	return acks, err
 }
 
-// post stores a batch through its own route, with retries.
-func (c *Client) post(ctx context.Context, b *batch) ([]Ack, error) {
+// post stores a batch through its own route, with retries. combined is zero if the batch was in no combined request.
+func (c *Client) post(ctx context.Context, b *batch, combined combinedOutcome) ([]Ack, error) {
 	o := c.newCall(ctx, b.calledAt)
 	defer o.release()
 
 	var acks []Ack
 	err := o.run(func(a *attempt) error {
-		// If the broker has asked the combined request to come back later, that counts as the first attempt.
-		if o.history.lastFailure == nil && needsBackoff(b.combined.err) {
-			o.route.address = b.combined.address
-			return b.combined.err
+		if o.history.lastFailure == nil && countsAsAttempt(combined.err) {
+			o.route.address = combined.flight.address
+			return combined.err
 		}
 
 		sentAt := time.Now()
@@ -117,10 +115,14 @@ func (c *Client) post(ctx context.Context, b *batch) ([]Ack, error) {
 	return acks, err
 }
 
-// needsBackoff reports whether the error of a combined request is a temporary failure of the broker.
-func needsBackoff(err error) bool {
+// countsAsAttempt reports whether the error of a combined request counts as a call's first attempt: it has used up time,
+// or the broker has asked to come back later.
+func countsAsAttempt(err error) bool {
 	failure, ok := errors.AsType[*Error](err)
-	return ok && failure.isFromBroker && failure.isTemporary()
+	if !ok {
+		return false
+	}
+	return failure.Code == codeTimeout || (failure.isFromBroker && failure.isTemporary())
 }
 
 // blamesCombining reports whether the error of a combined request may be due to its route. A gateway may know only the

@@ -69,7 +69,7 @@ func TestSubscribe(t *testing.T) {
 	t.Run("any value that the broker stores is delivered", func(t *testing.T) {
 		value := `{"a":"\ud800","a":"` + strings.Repeat("ü", 32_000) + `"}`
 		b := &batch{topic: "odd", messages: [][]byte{[]byte(`{"value":` + value + `}`)}, calledAt: time.Now()}
-		must(client.post(ctx, b))
+		must(client.post(ctx, b, combinedOutcome{}))
 		expect(t, take(client.Subscribe(ctx, fromEarliest("odd")), 1)[0] == value, true)
 	})
 

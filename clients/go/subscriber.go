@@ -47,7 +47,7 @@ func newSubscriber(c *Client, subscription Subscription) *subscriber {
 
 // run serves one loop over the subscription. It returns nil if the loop or the subscription has ended.
 func (s *subscriber) run(ctx context.Context, yield func(*Message, error) bool) error {
-	o := s.client.newOperation(ctx, kindStream)
+	o := s.client.newOperation(ctx, kindStream, time.Now())
 	defer o.release()
 
 	return o.run(func(a *attempt) error {

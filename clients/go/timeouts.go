@@ -20,10 +20,11 @@ type timeouts struct {
 	limit time.Duration // Keeps one silent node from using up a deadline.
 }
 
-func newTimeouts(ctx context.Context, base time.Duration, addressCount int) timeouts {
-	t := timeouts{base: base, limit: math.MaxInt64}
-	if deadline, ok := ctx.Deadline(); ok && addressCount > 1 {
-		t.limit = time.Until(deadline) / 2
+// newTimeouts returns the timeouts of an operation that began at calledAt.
+func (c *Client) newTimeouts(ctx context.Context, calledAt time.Time) timeouts {
+	t := timeouts{base: c.config.Timeout, limit: math.MaxInt64}
+	if deadline, ok := ctx.Deadline(); ok && len(c.addresses.all) > 1 {
+		t.limit = deadline.Sub(calledAt) / 2
 	}
 	return t
 }
