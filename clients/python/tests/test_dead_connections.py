@@ -1,7 +1,11 @@
 """Connections that go silent while new ones work, as behind a NAT gateway that has lost its state."""
 
 import asyncio
+import json
+import math
+import threading
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 import httpx
 import pytest
@@ -10,6 +14,12 @@ from nodes import WAIT
 from repl_broker import AsyncClient, Client, UnavailableError
 
 HTTP2 = {"http1": False, "http2": True, "verify": False, "trust_env": False}
+
+# The cases that all clients share. tests/retries/README.md describes the fields.
+CASES = json.loads((Path(__file__).parents[3] / "tests/retries/silences.json").read_text())
+
+# How many rounds of calls must succeed in a row.
+SUCCESSES_FOR_RECOVERY = 20
 
 
 @contextmanager
@@ -23,6 +33,54 @@ def forgetful(node):
 
     with link(node, up) as url:
         yield url, alive.clear
+
+
+@contextmanager
+def freezable(node):
+    """The URLs of two links, and a function that silences the one that was used, also for new connections."""
+    used, is_frozen = set(), threading.Event()
+
+    def up(name):
+        def change(chunks):
+            if not is_frozen.is_set():
+                used.add(name)
+            return (chunk for chunk in chunks if not (is_frozen.is_set() and name in used))
+
+        return change
+
+    with link(node, up("first")) as first, link(node, up("second")) as second:
+        yield [first, second], is_frozen.set
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
+def test_a_silence_of_all_clients(node, topic, case):
+    async def publish(client, n):
+        async with asyncio.timeout(case.get("cancelMs", math.inf) / 1000):
+            patience = case.get("deadlineMs", math.inf) / 1000
+            await client.publish(f"{topic}:{n}", "x" * case.get("valueBytes", 0), patience=patience)
+
+    async def errors_of_round(client):
+        results = await asyncio.gather(*[publish(client, n) for n in range(case["calls"])], return_exceptions=True)
+        return [error for error in results if error]
+
+    async def main(urls, silence):
+        async with (
+            httpx.AsyncClient(**HTTP2) as http,
+            AsyncClient(urls, http=http, timeout=case["timeoutMs"] / 1000) as client,
+            asyncio.timeout(WAIT),
+        ):
+            await client.publish(topic, "before")
+            silence()
+            if case["expect"] == "success":
+                assert await errors_of_round(client) == []
+                return
+
+            successes = 0
+            while successes < SUCCESSES_FOR_RECOVERY:
+                successes = 0 if await errors_of_round(client) else successes + 1
+
+    with (freezable if case["silent"] == "node" else forgetful)(node) as (urls, silence):
+        asyncio.run(main(urls, silence))
 
 
 # With a `timeout` of WAIT, the retry timeout of the call ends first, and the next call would outlast its own on the

@@ -63,6 +63,8 @@ class CombinedRequest:
             return [self._miss_of(error) for _ in self._batches]
 
     def timeout(self) -> Miss:
+        """Gives up the node's connections, and returns the result of a batch that waits no longer."""
+        self._session.io.avoid_old_connections(self.url)
         return Miss(may_be_stored=True, failure=self._attempts.error("timeout", "no answer in time"))
 
     async def _fetch_from_any_node(self, patience: Patience) -> list[Result]:
@@ -98,7 +100,6 @@ class CombinedRequest:
         match error:
             case TimeoutError() | httpx.TimeoutException():
                 self.has_timed_out = True
-                self._session.io.avoid_old_connections(self.url)
                 return self.timeout()
             case UnavailableError() if is_from_broker(error.problem) and _is_worth_waiting(error):
                 # Each call raises its own error, or their tracebacks would accumulate in one.

@@ -82,7 +82,10 @@ class Combiner:
             linger: How many seconds the group stays open. With 0, it stays open for this iteration of the event loop.
         """
         io = self._session.io
-        seconds = patience.per_node if len(self._session.nodes) > 1 else patience.left
+        seconds = patience.per_node
+        if len(self._session.nodes) == 1:
+            # The request's size extends its timeout, which must not cost a call the retry that it would have alone.
+            seconds = max(seconds, min(self._session.timeout, patience.left))
         participant = Participant(take, patience, min(seconds, WAIT_MAX), io.signal())
 
         try:

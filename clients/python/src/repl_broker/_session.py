@@ -1,5 +1,6 @@
 """Failover: which node a request goes to, with which token, and when it is tried again."""
 
+import asyncio
 import functools
 import logging
 import math
@@ -68,6 +69,8 @@ class Nodes:
             raise ValueError("the broker needs one or more URLs that begin with http:// or https://")
         random.shuffle(urls)
         self._failed_at = dict.fromkeys(urls, -math.inf)
+        # For each node, when the first of the requests was sent that were cancelled since its latest response.
+        self._silent_since: dict[str, float] = {}
 
     def __len__(self) -> int:
         return len(self._failed_at)
@@ -87,6 +90,14 @@ class Nodes:
 
     def failed(self, url: str) -> None:
         self._failed_at[url] = time.monotonic()
+        self._silent_since.pop(url, None)
+
+    def answered(self, url: str) -> None:
+        self._silent_since.pop(url, None)
+
+    def cancelled(self, url: str, sent_at: float) -> float:
+        """Records that a request was cancelled before its response. Returns how many seconds the node has been silent."""
+        return time.monotonic() - self._silent_since.setdefault(url, sent_at)
 
 
 class Attempts:
@@ -176,7 +187,20 @@ class Attempts:
         limit = patience.per_node if len(session.nodes) > 1 else max(patience.per_node, patience.left)
         timeout = httpx.Timeout(min(session.timeout + upload_seconds, limit), connect=min(session.timeout, limit))
 
-        result = await session.io.within(patience.left, self._exchange(patience, timeout).fetch(request, read))
+        sent_at = time.monotonic()
+        try:
+            result = await session.io.within(patience.left, self._exchange(patience, timeout).fetch(request, read))
+        except UnavailableError:
+            session.nodes.answered(self._url)
+            raise
+        except asyncio.CancelledError:
+            # If all callers cancel before the timeout, as with `asyncio.timeout`, their waits must add up.
+            if session.nodes.cancelled(self._url, sent_at) >= session.timeout:
+                session.nodes.failed(self._url)
+                session.io.avoid_old_connections(self._url)
+            raise
+
+        session.nodes.answered(self._url)
         session.has_met_broker = True
         return result
 
