@@ -1,10 +1,12 @@
 import {spawn} from 'node:child_process'
+import {readFileSync} from 'node:fs'
 import {join} from 'node:path'
 import {createInterface} from 'node:readline'
 
 import {expect, onTestFinished, test} from 'vitest'
 
 import {startTlsNode, writeCertificate} from '../../../tests/browser/support/tls.js'
+import {systemClock} from '../src/basics/clock.js'
 import {createClient} from '../src/index.js'
 import {bundle} from './support/bundle.js'
 import {currentTest, until} from './support/cluster.js'
@@ -12,10 +14,65 @@ import {folderWith} from './support/folder.js'
 import {startForgetfulLink} from './support/link.js'
 import {commandOf, trusting} from './support/runtimes.js'
 
+/** A case that all clients share. See tests/retries/README.md. */
+interface Case {
+  name: string
+  silent: 'node' | 'connections'
+  calls: number
+  valueBytes?: number
+  timeoutMs: number
+  deadlineMs?: number
+  cancelMs?: number
+  dividesDeadline?: boolean
+  expect: 'success' | 'recovery'
+}
+
+const cases: Case[] = JSON.parse(readFileSync(new URL('../../../tests/retries/silences.json', import.meta.url), 'utf8'))
+
+/** How many rounds of calls must succeed in a row. */
+const SUCCESSES_FOR_RECOVERY = 20
+
 const RECOVERED = {hasTimedOut: true, failuresAfterTimeout: 0}
 
 /** The variants that wait for a message. A node serves at most one of them, or it could get that of another too early. */
 const READERS = ['stream', 'resumingFetch', 'denoClient']
+
+test.for(cases.filter((each) => !each.dividesDeadline))('$name', async (given) => {
+  const node = await startTlsNode(currentTest(), writeCertificate(currentTest()), '--auto-create')
+  const [link, other] = [await startForgetfulLink(node.url), await startForgetfulLink(node.url)]
+  const client = createClient({
+    url: given.silent === 'node' ? [link.url, other.url] : link.url,
+    answerMs: given.timeoutMs,
+    // The client then prefers its first address.
+    clock: {...systemClock, random: () => 0},
+  })
+  onTestFinished(() => client.close())
+  const publishRound = () => {
+    const signal = AbortSignal.timeout(given.deadlineMs ?? given.cancelMs ?? 0)
+    const value = 'x'.repeat(given.valueBytes ?? 0)
+    return Promise.all(Array.from({length: given.calls}, (_, n) => client.publish(`user:${n}`, value, {signal})))
+  }
+
+  await client.publish('before', 1)
+  // The first success starts the discovery of nodes. This outlasts that request, whose timeout would reveal the silence.
+  await client.publish('before', 2)
+  if (given.silent === 'node') link.freeze()
+  else link.forget()
+
+  if (given.expect === 'success') {
+    expect(await publishRound()).toHaveLength(given.calls)
+    return
+  }
+
+  let successes = 0
+  await until('the calls succeed', async () => {
+    successes = await publishRound().then(
+      () => successes + 1,
+      () => 0,
+    )
+    return successes === SUCCESSES_FOR_RECOVERY
+  })
+})
 
 test.for(['Node.js', 'Deno', 'Bun'] as const)(
   'in %s, publishes and streams try no further dead connection after a timeout',

@@ -17,6 +17,8 @@ export interface Node {
   notBefore: number
   /** Whether a check of its health is in progress. */
   isChecking?: boolean
+  /** When the first of the requests was sent that were aborted since the last one got a response or failed. */
+  silentSince?: number | undefined
   /** Last known load, see {@link loadOf}. */
   load: number
   /** Whether the cluster last reported it as up, and it accepts new clients. */

@@ -1,5 +1,6 @@
 import {RefusedError, ReplError, UnavailableError} from '../basics/error.js'
 import {isCrossOrigin, pageOrigin} from '../basics/origin.js'
+import {avoidOldConnections} from '../basics/runtime.js'
 import {abortable, throwIfAborted, within} from '../basics/signal.js'
 import type {Cluster} from '../protocol/message.js'
 import {send, unavailable, type Failure} from './http.js'
@@ -63,6 +64,7 @@ export async function retry<T>(context: RequestContext, operation: Operation<T>)
   for (;;) {
     let node: Node | undefined
     let token: string | undefined
+    let sentAt = 0
     let wasHealthy = false
     let error: UnavailableError
     try {
@@ -77,10 +79,12 @@ export async function retry<T>(context: RequestContext, operation: Operation<T>)
       token = await tokens.get()
       throwIfAborted(signal)
       node = chosen
+      sentAt = clock.now()
       if (/^wss?:/i.test(node.url)) states.warn('`url` must begin with http:// or https://, not ws:// or wss://')
 
       const markHealthy = (): void => {
         wasHealthy = true
+        chosen.silentSince = undefined
         failures = 0
         confirmed = []
         tried.clear()
@@ -95,8 +99,9 @@ export async function retry<T>(context: RequestContext, operation: Operation<T>)
       return await attempt(node.url, token, markHealthy)
     } catch (caught) {
       failure = undefined
-      // An abort is not the node's failure.
+      if (node && isRequest && signal?.aborted) noteAbort(context, node, sentAt)
       throwIfAborted(signal)
+      if (node) node.silentSince = undefined
       if (caught instanceof UnavailableError) error = caught
       else if (node && caught instanceof ReplError) throw caught
       else error = unavailable(node ? 'unreachable' : 'no-way', node?.url ?? '`token`', caught)
@@ -194,6 +199,16 @@ export async function retry<T>(context: RequestContext, operation: Operation<T>)
     })
     if (renewalFailed) hasTokenFailed = await abortable(signal, renewalFailed)
   }
+}
+
+/** An abort is not the node's failure. But if all callers abort before the timeout, their waits must add up. */
+function noteAbort({nodes, clock, timeoutMs}: RequestContext, node: Node, sentAt: number): void {
+  node.silentSince ??= sentAt
+  if (clock.now() - node.silentSince < timeoutMs) return
+
+  node.silentSince = undefined
+  nodes.failed(node, timeoutMs)
+  avoidOldConnections(node.url)
 }
 
 /** Learns the cluster's nodes from one of them. */

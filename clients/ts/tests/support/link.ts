@@ -28,17 +28,19 @@ export async function startLink(nodeUrl: string, delayMs = 80): Promise<string> 
 
 /**
  * Starts a link that can lose its state, as a NAT gateway or a load balancer does. `forget` silently drops everything on
- * the connections that are open, while new ones work.
+ * the connections that are open, while new ones work. After `freeze`, new ones carry nothing either.
  */
-export async function startForgetfulLink(nodeUrl: string): Promise<{url: string; forget(): void}> {
+export async function startForgetfulLink(nodeUrl: string): Promise<{url: string; forget(): void; freeze(): void}> {
   const {protocol, port} = new URL(nodeUrl)
   const sockets: Socket[] = []
+  let isFrozen = false
 
   const server = createServer({noDelay: true}, (near) => {
     const far = connect({host: '127.0.0.1', port: Number(port), noDelay: true})
     sockets.push(near, far)
     near.on('error', () => {}).pipe(far)
     far.on('error', () => {}).pipe(near)
+    if (isFrozen) near.unpipe()
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => {
@@ -46,8 +48,13 @@ export async function startForgetfulLink(nodeUrl: string): Promise<{url: string;
     for (const socket of sockets) socket.destroy()
   })
 
+  const forget = (): void => sockets.forEach((socket) => socket.unpipe())
   return {
     url: `${protocol}//127.0.0.1:${(server.address() as AddressInfo).port}`,
-    forget: () => sockets.forEach((socket) => socket.unpipe()),
+    forget,
+    freeze() {
+      isFrozen = true
+      forget()
+    },
   }
 }
