@@ -20,7 +20,7 @@ assert.deepEqual(guide.unusedBlocks(), [])
 test('the commands for the outbox do what its page says', {skip: process.env.NO_POSTGRES, timeout}, async (t) => {
   const workspace = await Workspace.create(t)
   const psql = (sql) => `psql --set ON_ERROR_STOP=1 <<'END'\n${sql}\nEND\n`
-  const postgres = await workspace.createDatabase(t, psql('create table orders (id bigint, state text)'))
+  const postgres = await workspace.createDatabase(t, psql('create table orders (id bigint primary key deferrable, state text)'))
   await workspace.startBroker(`DATABASE_URL="postgresql://postgres@/postgres?host=$PGHOST&port=$PGPORT"\n${start}`)
   await workspace.runInTerminal(`${policy.trim()} --server ${workspace.brokerUrl}`).waitForSuccess()
   const run = (sql) => workspace.runInTerminal(psql(sql)).waitForSuccess()
@@ -42,11 +42,15 @@ async function checkLiveList(t, url, postgres) {
     "update orders set state = 'sent' where id < 5",
     'delete from orders where id > 10',
     'update orders set id = 99 where id = 1',
+    'update orders set id = 11 - id where id in (5, 6)',
     "update orders set state = repeat('ü', 100000) where id = 2",
     'begin; delete from orders; rollback; delete from orders where id = 2',
     "insert into orders select 1870000000000000000 + n, 'paid' from generate_series(1, 5) n",
     'delete from orders where id = 1870000000000000003',
     'truncate orders',
+    "create role clerk; grant insert on orders, repl_outbox to clerk; set role clerk; insert into orders values (1, 'unread')",
+    `grant select on orders to clerk; alter table orders enable row level security; create policy add on orders for insert with check (true);
+      set role clerk; insert into orders values (2, 'hidden')`,
   ]) {
     await postgres.query(statement)
     await untilEqual(statement, () => shown, new Map((await load()).rows.map((row) => [String(row.id), row])))

@@ -28,15 +28,29 @@ export class Postgres {
    * @param {string} [host] Where it listens. It accepts clients of the same subnet.
    */
   static async start(t, host = '127.0.0.1') {
+    const args = '--username=postgres --auth-local=trust --auth-host=scram-sha-256 --encoding=UTF8 --no-locale'
+    return Postgres.#startAfter(t, host, 'initdb', args.split(' '))
+  }
+
+  /**
+   * Starts a streaming replica of this server.
+   *
+   * @param {import('node:test').TestContext} t
+   */
+  startStandby(t) {
+    return Postgres.#startAfter(t, '127.0.0.1', 'pg_basebackup', ['--write-recovery-conf', '--checkpoint=fast', '--dbname', this.url])
+  }
+
+  /** Starts a server on the data directory that a program creates. */
+  static async #startAfter(t, host, creator, args) {
     const postgres = new Postgres()
     const dir = postgres.#dir
     postgres.port = await freePorts()
     if (OWNER.uid) chownSync(dir, OWNER.uid, OWNER.gid)
-    const args = '--username=postgres --auth-local=trust --auth-host=scram-sha-256 --encoding=UTF8 --no-locale --no-sync'
-    execFileSync(program('initdb'), [...args.split(' '), dir], {...OWNER, cwd: dir})
+    execFileSync(program(creator), [...args, '--no-sync', '--pgdata', dir], {...OWNER, cwd: dir, stdio: 'pipe'})
     appendFileSync(join(dir, 'pg_hba.conf'), 'host all all samenet scram-sha-256\n')
 
-    const settings = ['-D', dir, '-k', dir, '-h', host, '-p', String(postgres.port), '-c', 'fsync=off']
+    const settings = ['-D', dir, '-k', dir, '-h', host, '-p', String(postgres.port), '-c', 'fsync=off', '-c', 'wal_level=logical']
     const server = spawn(program('postgres'), settings, {...OWNER, cwd: dir, stdio: ['ignore', 'ignore', 'pipe']})
     postgres.#server = server
     t.after(async () => {
