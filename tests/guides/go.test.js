@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 
 import {Document} from '../browser/support/document.js'
-import {untilEqual} from '../browser/support/until.js'
+import {until, untilEqual} from '../browser/support/until.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
 const {NO_GO, NO_GO_EXAMPLES, NO_POSTGRES} = process.env
@@ -33,7 +33,7 @@ test('a project outside the checkout publishes and subscribes', {skip, timeout},
   await workspace.runInTerminal(run(subscribe)).waitForOutput('orders {"id":1}\norders {"id":2}\nuser:ada "Your order is paid"\n')
 })
 
-test('workers ship each order once, also two at a time and after a kill', {skip: skip || NO_POSTGRES, timeout}, async (t) => {
+test('workers ship each order once, also two at a time, after a kill, and after the database has gone silent', {skip: skip || NO_POSTGRES, timeout}, async (t) => {
   const workspace = await setUp(t, broker)
   const postgres = await workspace.createDatabase(t, `${prepare}${save('main.go', worker)}go build -o worker`)
   const order = (first, last) =>
@@ -48,8 +48,24 @@ test('workers ship each order once, also two at a time and after a kill', {skip:
   await order(101, 200).waitForSuccess()
   await Promise.all(workers.map((each) => each.close()))
   await order(201, 300).waitForSuccess()
-  workspace.runInTerminal('./worker')
+  const {relay, exports} = await postgres.startRelay(t)
+  const cutOff = workspace.runInTerminal(`${exports}./worker`)
   await shipped(300)
+
+  // A frozen worker's session holds the cursor's lock, as one does whose connection is lost.
+  workspace.runInTerminal("psql --command 'begin; lock shipments; select pg_sleep(900)'")
+  const locker = await until('the lock', () => postgres.query("select pid from pg_stat_activity where wait_event = 'PgSleep'"))
+  await order(301, 301).waitForSuccess()
+  await until('a transaction', () => postgres.query("select 1 from pg_stat_activity where wait_event = 'relation'"))
+  cutOff.pause()
+  relay.fallSilent()
+  await postgres.query(`select pg_terminate_backend(${locker})`)
+  workspace.runInTerminal('until ./worker; do :; done')
+  await shipped(301)
+
+  cutOff.resume()
+  await until('an error', () => /deadline exceeded|timeout/.test(cutOff.output))
+  await cutOff.waitForExit()
 })
 
 test('the receiver takes the webhook, and rejects a request without its signature', {skip, timeout}, async (t) => {

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict'
+import {once} from 'node:events'
+import {createServer} from 'node:net'
 import test from 'node:test'
 
 import {freePorts} from '../browser/support/broker.js'
@@ -30,8 +32,9 @@ test('two workers', {skip, timeout}, async (t) => {
   await run(WORKER.build).waitForSuccess()
   const untilAlerts = await startPrometheus(workspace, Object.values(ports))
 
+  const {relay, exports} = await postgres.startRelay(t)
   const workers = {}
-  const start = (...names) => names.forEach((name) => (workers[name] = run(`export PGAPPNAME=${name}\n${WORKER[name]}`)))
+  const start = (...names) => names.forEach((name) => (workers[name] = run(`${exports}export PGAPPNAME=${name}\n${WORKER[name]}`)))
   const kill = (...names) => Promise.all(names.map((name) => workers[name].close()))
   const send = (...args) => cluster.request(cluster.nodes[0], ...args)
   const untilRow = (sql) => until(sql, () => postgres.query(sql))
@@ -99,6 +102,23 @@ test('two workers', {skip, timeout}, async (t) => {
     const killed = await inTransaction(kill)
     await shippedOnce()
     start(killed)
+  })
+
+  await step('go on after a failover of the database, in which old and new connections fall silent', async () => {
+    const attempts = []
+    const silent = createServer((socket) => attempts.push(socket.on('error', () => {}).resume()))
+    await once(silent.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => silent.close())
+
+    await inTransaction(() => {
+      relay.forwardTo([silent.address()])
+      relay.fallSilent()
+    })
+    await until('attempts to connect', () => attempts.length >= 4)
+    relay.forwardTo([postgres])
+    // By default, each attempt would take a place in its pool for two minutes.
+    await until('the end of those attempts', () => attempts.every(({closed}) => closed), 60_000)
+    await shippedOnce()
   })
 
   await step('ship each order once while the leader is killed, and paused', async () => {

@@ -5,6 +5,7 @@ import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import {promisify} from 'node:util'
 
+import {Balancer} from '../../browser/support/balancer.js'
 import {freePorts} from '../../browser/support/broker.js'
 import {until} from '../../browser/support/until.js'
 
@@ -74,6 +75,17 @@ export class Postgres {
   /** The URL with which the superuser connects. */
   get url() {
     return `postgresql://postgres@/postgres?host=${this.#dir}&port=${this.port}`
+  }
+
+  /**
+   * Starts a relay whose connections can fall silent. After `exports`, a terminal's clients use it as the superuser.
+   *
+   * @param {import('node:test').TestContext} t
+   */
+  async startRelay(t) {
+    await this.query("alter user postgres password 'secret'")
+    const relay = await Balancer.start(t, [this])
+    return {relay, exports: `export PGHOST=127.0.0.1 PGPORT=${new URL(relay.url).port} PGPASSWORD=secret\n`}
   }
 
   async stop() {
