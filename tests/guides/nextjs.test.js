@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 
+import {Balancer} from '../browser/support/balancer.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
-import {untilEqual} from '../browser/support/until.js'
+import {until, untilEqual} from '../browser/support/until.js'
 import {badGateway, injectFaults, truncation} from './support/faults.js'
 import {testInOwnNetwork} from './support/network.js'
 import {withCopiedPackages} from './support/packages.js'
@@ -14,9 +15,28 @@ const skip = noBrowser || process.env.NO_PACKAGES || process.env.NO_POSTGRES
 /** A line of the guide is about the broker if it has one of these words, and doesn't just create or import a file of the application. */
 const ABOUT_BROKER = /\brepl\b|REPL_|Repl|broker|outbox|policies|token-life|Topic\b|Token\b|useRows|usePresence/
 const NOT_COUNTED = /^cat >|^import .* from '\./
-const BROKER_LINES_MAX = 42
+const BROKER_LINES_MAX = 43
 
 const SITE = 'http://localhost:3000'
+
+/** A trigger of the application, which changes a task after `change` has got it. */
+const SHOUT = `psql live <<'END'
+create function shout() returns trigger language plpgsql as $$
+begin
+  update tasks set title = upper(title) where id = new.id;
+  return null;
+end $$;
+create trigger shout after insert on tasks for each row when (new.title like '%!') execute function shout();
+END`
+
+/** Prints the results of `listTasks`, again and again. */
+const LOAD_FOREVER = `cat >.load.mts <<'END'
+import {setTimeout} from 'node:timers/promises'
+import {listTasks} from './lib/tasks'
+
+for (;; await setTimeout(100)) console.log(await listTasks('').then(JSON.stringify, () => 'failed'))
+END
+npx tsx --env-file=.env .load.mts`
 
 const guide = Document.of('docs/frameworks/nextjs.md')
 const blocks = {
@@ -42,11 +62,14 @@ testInOwnNetwork('the guide for Next.js makes an application that outlasts its b
   const workspace = await Workspace.create(t)
   workspace.rename({7375: '7375'})
   const provider = await Provider.start(t)
-  await workspace.createDatabase(t, blocks.database)
+  const postgres = await workspace.createDatabase(t, blocks.database)
   const {create, settings, connect, store, server, page} = blocks
   await workspace.runInTerminal([withCopiedPackages(create), settings, connect, store, server, page].join('')).waitForSuccess()
   const inProject = `cd nextjs\nexport NEXT_TELEMETRY_DISABLED=1 TMPDIR=$OLDPWD\n${provider.exports}`
   await workspace.runInTerminal(inProject + blocks.test).waitForSuccess()
+
+  await workspace.runInTerminal(SHOUT).waitForSuccess()
+  const replicaLoad = await checkLoads(t, postgres, (commands) => workspace.runInTerminal(inProject + commands))
 
   broker = workspace.runInTerminal(inProject + blocks.broker)
   const withoutBroker = async (during) => {
@@ -59,14 +82,31 @@ testInOwnNetwork('the guide for Next.js makes an application that outlasts its b
   for (const mode of ['development', 'production']) {
     const next = workspace.runInTerminal(inProject + blocks[mode])
     await next.waitForOutput('Ready in')
-    await checkApplication(t, `${mode}: *`, provider, withoutBroker).catch((error) => {
+    await checkApplication(t, `${mode}: *`, provider, withoutBroker, replicaLoad).catch((error) => {
       assert.fail([error.stack, next.output, broker.output].join('\n'))
     })
     await next.close()
   }
 })
 
-async function checkApplication(t, team, provider, withoutBroker) {
+/** Checks that loads go on after their connection has fallen silent. Returns the result of a load from a replica. */
+async function checkLoads(t, postgres, run) {
+  const relay = await Balancer.start(t, [postgres])
+  const loads = run(`export DATABASE_URL=postgresql://live:live@${new URL(relay.url).host}/live\n${LOAD_FOREVER}`)
+  await loads.waitForOutput('snapshot')
+  relay.fallSilent()
+  await until('a load after a failure', () => loads.output.includes('failed\n{'))
+
+  const standby = await postgres.startStandby(t)
+  relay.forwardTo([standby])
+  relay.fallSilent()
+  const [replicaLoad] = await until('a load from the replica', () => loads.output.match(/^\{.*replica.*\}$/m))
+  await loads.close()
+  await standby.stop()
+  return replicaLoad
+}
+
+async function checkApplication(t, team, provider, withoutBroker, replicaLoad) {
   const uncaught = []
   const signIn = async (Name, Team) => {
     const page = await browse(t, 'about:blank')
@@ -88,6 +128,16 @@ async function checkApplication(t, team, provider, withoutBroker) {
   await waitForTasks(bob, '<b>Plan</b>', 'Build')
   await bob.getByRole('button', {name: 'Delete'}).first().click()
   await waitForTasks(ada, 'Build')
+
+  await add(bob, 'Ship!')
+  await waitForTasks(ada, 'Build', 'SHIP!')
+  await ada.getByRole('button', {name: 'Delete'}).last().click()
+  await waitForTasks(bob, 'Build')
+
+  await bob.route('**/api/tasks', (route) => route.fulfill({body: replicaLoad}))
+  await bob.reload()
+  await bob.getByText(/Out of date: .*read from the primary/).waitFor()
+  await bob.unroute('**/api/tasks')
 
   await checkAnswer(ada, provider)
 
