@@ -77,7 +77,8 @@ test('the recipe for Java', {skip, timeout}, async (t) => {
     const ids = printed('published')
     await untilEqual('all messages', () => printed('message').map((line) => line.split(' ')[0]), ids)
     const values = printed('message').map((line) => JSON.parse(line.replace(/^\S+/, '')).value)
-    assert.deepEqual(values, [...ids.slice(1).map((_, n) => n + 1), 'Grüße '.repeat(7_000)])
+    const last = [null, {at: '1970-01-01T00:00:01.500Z', due: '2027-01-31', note: null}, 'Grüße '.repeat(7_000)]
+    assert.deepEqual(values, [...ids.slice(last.length).map((_, n) => n + 1), ...last])
     assert.deepEqual(printed('gap').map((json) => JSON.parse(json).topics), [['numbers']])
 
     await run('rm stop').waitForSuccess()

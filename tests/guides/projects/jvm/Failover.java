@@ -24,6 +24,10 @@ void main(String[] args) throws Exception {
         IO.println("published " + publisher.publish("numbers", n, "größe-" + n));
         Thread.sleep(50);
     }
+    IO.println("published " + publisher.publish("numbers", null, "null"));
+    record Payment(Instant at, LocalDate due, Optional<String> note) {}
+    var payment = new Payment(Instant.ofEpochMilli(1_500), LocalDate.of(2027, 1, 31), Optional.empty());
+    IO.println("published " + publisher.publish("numbers", payment, "payment"));
     // Longer than a read buffer, with multi-byte characters that can straddle a buffer boundary.
     IO.println("published " + publisher.publish("numbers", "Grüße ".repeat(7_000), "last"));
 
