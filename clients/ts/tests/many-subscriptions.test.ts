@@ -12,7 +12,7 @@ test.each(['news', 'new-topic'])('a subscription to %s touches no subscription o
   const transport = createTransport(context)
   onTestFinished(transport.close)
   const start = (transport: Transport, topic: string) =>
-    subscribe({...context, transport, request: vi.fn()}, topic, undefined, {})
+    subscribe({...context, transport, plainTransport: transport, request: vi.fn()}, topic, undefined, {})
   let reads = 0
   const get = (target: object, key: PropertyKey): unknown => {
     reads++

@@ -8,7 +8,6 @@ import {internals} from '../src/client/internals.js'
 import {createClient, publishAll, refreshToken, type Client, type SchemalessOptions} from '../src/index.js'
 import type {Transport} from '../src/streams/transport.js'
 import {collect, values} from './support/client.js'
-import {FakeClock} from './support/clock.js'
 import {startNode, until, untilEqual} from './support/cluster.js'
 import {revoke, sign, startNodeWithAuth, writer} from './support/tokens.js'
 
@@ -123,22 +122,5 @@ describe('with one stream', () => {
     for (const topic of ['one', 'two'])
       await expect(client.subscribe(topic).ready).rejects.toThrow('streamPerSubscription')
     expect(warn).toHaveBeenCalledOnce()
-  })
-
-  test.each(['before', 'after'])('a loop that stalls others, who came %s it, is reported once', async (when) => {
-    const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
-    const clock = new FakeClock()
-    const client = start({url: (await startNode('--auto-create')).url, clock})
-    const join = (): Promise<void> => client.subscribe('news', () => {}).ready
-    if (when === 'before') await join()
-    await stall(client, 'news')
-    if (when === 'after') {
-      clock.advance(5_000)
-      await Promise.all([join(), join()])
-    }
-    clock.advance(2_999)
-    expect(warn).not.toHaveBeenCalled()
-    clock.advance(5_000)
-    expect(warn.mock.calls).toEqual([[expect.stringContaining('streamPerSubscription')]])
   })
 })

@@ -57,9 +57,6 @@ export const BLOCKED_MS = 1_300
  */
 export const SHORT_LIFE_MS = 1_000
 
-/** How long a slow `for await` loop may stall other subscriptions before a warning is logged. */
-export const HELD_BACK_MS_MAX = 3_000
-
 /**
  * The maximum number of streams. Browsers allow six HTTP/1.1 connections to a server, and requests need one too. Two
  * extra streams may exist briefly: one that is replacing others, and one for new subscribers that would miss messages
@@ -88,8 +85,14 @@ export const DETAILED_GAP_TOPICS_MAX = 500
 /** The maximum number of topics whose list of subscribers is cached. */
 export const CACHED_TOPICS_MAX = 10_000
 
-/** The stream is paused when a `for await` loop has this many unread messages. */
+/** When a `for await` loop has this many unread messages, its stream is paused if nothing else depends on it. */
 export const UNREAD_MAX = 1_000
+
+/**
+ * If the stream continues, how much more the loop may have unread before its subscription is suspended. The socket
+ * buffers of a paused stream hold about as much. It lets a loop get all of a burst that its topic doesn't retain.
+ */
+export const EXCESS_CHARS_MAX = 4_000_000
 
 // The start of a subscription
 

@@ -142,6 +142,7 @@ export function assembleClient({topics}: ClientOptions, context: Context, transp
   const subscriptionContext = {
     ...context,
     transport: withResubscription(transport, states),
+    plainTransport: transport,
     request: (init: Request) => request(context, init),
   }
   const publish = createPublish(context, (topic, value) => client.check(topic, value))

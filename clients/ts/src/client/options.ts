@@ -44,9 +44,9 @@ export interface ClientOptions {
    */
   readonly compress?: boolean | undefined
   /**
-   * Gives each subscription a stream of its own, for a server that subscribes on behalf of its users. A slow consumer
-   * then doesn't delay the others, and there may be more than 256 subscriptions. Don't use this option in browsers,
-   * which allow only six HTTP/1.1 connections to a server. Default `false`.
+   * Gives each subscription a stream of its own, for a server that subscribes on behalf of its users. There may then be
+   * more than 256 subscriptions. Don't use this option in browsers, which allow only six HTTP/1.1 connections to a
+   * server. Default `false`.
    */
   readonly streamPerSubscription?: boolean | undefined
   /**

@@ -47,8 +47,6 @@ export interface Dispatcher {
    * got a message.
    */
   dispatch(type: string, body: unknown, id: Cursor): boolean
-  /** If a subscriber's queue is full, a promise that settles when all have space again. */
-  drained(): Promise<unknown> | undefined
 }
 
 /** The data of a `repl.gap` event. */
@@ -63,8 +61,6 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const {unsettled, unsettle} = positions
   /** The subscribers that the current connection serves. */
   const attached = createRoutes()
-  /** The subscribers whose queue may be full. */
-  const congested = new Set<Subscriber>()
 
   let snapshots = createPresenceSnapshots()
   /**
@@ -157,7 +153,6 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     if (subscriber.start?.kind !== 'tail') subscriber.start = undefined
     subscriber.cursor = id
     runCallback(() => subscriber.message(message))
-    if (subscriber.drained()) congested.add(subscriber)
     return true
   }
 
@@ -330,7 +325,6 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       if (!covers(selection, subscriber.selection)) return false
 
       attached.add(subscriber)
-      if (subscriber.drained()) congested.add(subscriber)
       if (isStarting(subscriber) && mayRepeat(reported.deletions, positions.cursor)) {
         subscriber.deletions ??= {...reported.deletions, topics: new Set(reported.deletions.topics)}
       }
@@ -350,7 +344,6 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       positions.delete(subscriber)
       attached.delete(subscriber)
       deferred.delete(subscriber)
-      congested.delete(subscriber)
     },
     has: attached.has,
     matches() {
@@ -391,10 +384,6 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       if (type === 'repl.poll') isReplay = true
       positions.cursor = id
       return isDelivered
-    },
-    drained() {
-      for (const subscriber of congested) if (!subscriber.drained()) congested.delete(subscriber)
-      return congested.size > 0 ? Promise.all([...congested].map((subscriber) => subscriber.drained())) : undefined
     },
   }
   return dispatcher

@@ -287,6 +287,10 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
       hasStreamChanged = true
       reconcileSoon()
     },
+    hasOneSubscriber() {
+      const [first] = streams
+      return streams.size === 1 && first?.positions.all.size === 1 && added.size === 0 && waiting.size === 0
+    },
     restart(subscriber) {
       detach(subscriber)
       rewind(subscriber)
@@ -330,6 +334,7 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
   return {
     add(subscriber) {
       added.add(subscriber)
+      for (const stream of streams) stream.stopWaitingForLoop()
       reconcileSoon()
       wakeIfDenied()
     },

@@ -1,7 +1,6 @@
 import {report} from '../basics/callbacks.js'
 import {RefusedError, type UnavailableError} from '../basics/error.js'
-import {HELD_BACK_MS_MAX, SHORT_LIFE_MS, SKIPPED_CHARS_MAX, TOLERANCE_MS, XHR_RENEW_CHARS} from '../basics/limits.js'
-import {SEPARATE_STREAMS} from '../basics/runtime.js'
+import {SHORT_LIFE_MS, SKIPPED_CHARS_MAX, TOLERANCE_MS, XHR_RENEW_CHARS} from '../basics/limits.js'
 import {sleep} from '../basics/signal.js'
 import {oldestOf} from '../protocol/cursor.js'
 import type {Message} from '../protocol/message.js'
@@ -30,6 +29,8 @@ export interface StreamOwner {
   opened(stream: Stream): void
   /** A stream's state has changed, or the stream needs a replacement. */
   changed(): void
+  /** Whether the owner has only one subscriber, for which a stream may therefore wait. */
+  hasOneSubscriber(): boolean
   /** A subscriber has to move to a stream that begins at its call of `subscribe`. */
   restart(subscriber: Subscriber): void
   /** Called when a connection has replayed a lot of history that all subscribers skip, most recently `message`. */
@@ -88,6 +89,8 @@ export interface Stream {
   add(subscriber: Subscriber): void
   /** Requests a replacement, and continues until it takes over. */
   replace(nextNodes?: readonly string[]): void
+  /** Stops waiting for a slow loop, because the owner has got another subscriber. */
+  stopWaitingForLoop(): void
   /** Drops the connection at once, and resumes from the cursor. */
   reconnect(): void
   /** Takes over the subscribers of the streams that it replaces. */
@@ -128,6 +131,8 @@ export function openStream(
   let hasNewTopic = false
   /** Whether the connection's response was cut short, to bound its memory. */
   let isTruncated = false
+  /** Ends the connection's latest pause for a slow loop. It is unset if the connection has never paused. */
+  let endPause: (() => void) | undefined
 
   let attempts = 0
   /** How many connections in a row had their token expire or be revoked within {@link SHORT_LIFE_MS}. */
@@ -183,17 +188,26 @@ export function openStream(
   }
 
   /**
-   * If a `for await` loop has a full queue, returns a promise that settles when it has caught up. Logs a warning if
-   * that stalls other subscriptions for long.
+   * Whether the stream may keep a user present. A paused stream doesn't: it sends no further poll, and misses that the
+   * node has closed it for a recheck.
+   */
+  const mayKeepUserPresent = (): boolean => selection.topics.length > 0 && !!(context.user || tokens.user)
+
+  /**
+   * If a `for await` loop has a full queue, and nothing else depends on the stream, returns a promise that settles when
+   * the stream may continue. Otherwise the subscription bounds its queue itself: see `Suspension`.
    */
   const backPressure = (): Promise<unknown> | undefined => {
-    const drained = dispatcher.drained()
-    const warn = (): void => context.states.warn(`a slow loop stalls the stream.${SEPARATE_STREAMS}`)
-    if (drained && stream.positions.all.size > 1) {
-      const cancelWarning = clock.after(HELD_BACK_MS_MAX, warn)
-      void drained.finally(cancelWarning)
-    }
-    return drained
+    if (!owner.hasOneSubscriber() || mayKeepUserPresent()) return undefined
+
+    const [subscriber] = stream.positions.all
+    const drained = subscriber?.drained()
+    if (!drained) return undefined
+
+    return new Promise<void>((resolve) => {
+      endPause = resolve
+      void drained.finally(resolve)
+    })
   }
 
   const createSink = (markHealthy: () => void, onTokenEnded: () => void): Required<ConnectionSink> => {
@@ -319,6 +333,7 @@ export function openStream(
     } finally {
       connection = undefined
       isTruncated = false
+      endPause = undefined
       cancelMove()
     }
     if (waitMs) await sleep(clock, waitMs, signal)
@@ -380,12 +395,8 @@ export function openStream(
       if (!isLive(stream)) return
 
       const {start} = subscriber
-      const isHeldBack = !!backPressure()
       if (dispatcher.add(subscriber)) {
         if (start) start.kind = 'joined'
-        // If a slow `for await` loop has paused the stream, its unread messages may be much older than this
-        // subscription. Setting the start time makes the subscriber skip them.
-        if (start && isHeldBack) start.time = start.estimate
         // Set the cursor before any message arrives, so that a tab can resume if the shared stream's owner closes.
         subscriber.cursor = stream.positions.cursor
         subscriber.ready()
@@ -393,7 +404,7 @@ export function openStream(
         subscriber.after = stream.positions.cursor
         // Without an estimate of the cluster time, messages can't be filtered by timestamp. A cursor that has just
         // arrived is close enough to the call of `subscribe` to serve as the exact start.
-        const isCursorRecent = !isHeldBack && stream.idleMs() <= TOLERANCE_MS
+        const isCursorRecent = stream.idleMs() <= TOLERANCE_MS
         if (start && !start.estimate && isCursorRecent) start.kind = 'exact'
       }
     },
@@ -401,6 +412,15 @@ export function openStream(
       stream.mustReplace = true
       stream.nextNodes = nextNodes
       owner.changed()
+    },
+    stopWaitingForLoop() {
+      if (!endPause) return
+      endPause()
+      endPause = undefined
+
+      // The stream may be far behind, although its state is `live`. No subscriber joins a stream that is due for
+      // replacement, and the replacement is live only once it has caught up.
+      if (isLive(stream)) stream.replace(stream.nextNodes)
     },
     reconnect() {
       if (!connection) return

@@ -18,6 +18,7 @@ import {checkStartOptions, fieldsOf, streamPath, type Selection, type StartPosit
 import {cursorOf, type Subscriber} from '../streams/subscriber.js'
 import type {Transport} from '../streams/transport.js'
 import {gapError, isTrimmedStart, keepNothing, type GapOptions} from './gaps.js'
+import {createSuspension} from './suspension.js'
 
 /**
  * What to subscribe to: one topic, several topics, or patterns of topic names. In a pattern, `*` matches one level of a
@@ -77,6 +78,8 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 /** What all subscriptions of a client share. */
 export interface SubscriptionContext extends Requester {
   readonly transport: Pick<Transport, 'add' | 'remove'>
+  /** The transport without `withResubscription`, for subscribers that don't come from a call of `subscribe`. */
+  readonly plainTransport: Pick<Transport, 'add' | 'remove'>
   readonly states: StateStore
   readonly clock: Clock
   readonly needs?: Needs | undefined
@@ -183,8 +186,12 @@ export function subscribe(
         isJoining = !whole
         const schema = schemaOf(schemas, message.topic)
         const valid = whole && schema ? {...whole, value: check(schema, message.topic, whole.value)} : whole
-        if (valid && handler) runCallback(() => handler(valid))
-        else if (valid) queue.push(valid)
+        if (valid && handler) {
+          runCallback(() => handler(valid))
+        } else if (valid) {
+          queue.push(valid)
+          suspension?.queued(whole as Message)
+        }
       } catch (error) {
         if (!(error instanceof ReplError)) throw error
         onError(error)
@@ -223,6 +230,7 @@ export function subscribe(
     },
     ready() {
       begun = undefined
+      suspension?.caughtUp()
       resolveReady()
       options.onReady?.()
     },
@@ -243,12 +251,14 @@ export function subscribe(
   }
 
   const registered = latest ? latest.adapt(subscriber) : subscriber
+  const suspension = handler || latest ? undefined : createSuspension(context.plainTransport, subscriber)
 
   const close = (why: ReplError | true): void => {
     givenCursor = cursor()
     endReason ??= why
     needs?.open.delete(subscriber.selection)
     transport.remove(registered)
+    suspension?.close()
     stopListening()
     wakeIterator()
     resumeStream()
@@ -295,6 +305,7 @@ export function subscribe(
         if (first) {
           queue.shift()
           if (!latest) givenCursor = first.id
+          suspension?.taken()
           return {value: first}
         }
 

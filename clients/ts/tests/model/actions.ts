@@ -46,7 +46,7 @@ export const TAB_ACTIONS: readonly Action[] = [
 ]
 
 /** Every scenario with `for await` loops has these too. */
-export const LOOP_ACTIONS: readonly Action[] = [startLoop, startLoop]
+export const LOOP_ACTIONS: readonly Action[] = [startLoop, startLoop, stallLoop]
 
 /** Every scenario with publishes to several topics at once has these too. */
 export const SHARING_ACTIONS: readonly Action[] = [publishToSeveralTopics, publishToSeveralTopics]
@@ -102,6 +102,19 @@ function startLoop(page: Page, random: Random): void {
   const from = random.pick(['now', 'earliest', {after: broker.log.cursor(random.between(0, broker.log.position))}])
   new Loop(page, topic, from, random.fork())
   repeat(page, random.pick([1, 4]), random.pick([0, 100]), () => page.world.publish(topic))
+}
+
+/** A worker hangs in its first job, while more jobs arrive than its queue holds. Then other topics get messages. */
+function stallLoop(page: Page, random: Random): void {
+  const {clock, roundTripMsMax} = page.world
+  const topic = random.pick(['jobs', 'jobs', 'chat', 'few'])
+  const stallMs = random.pick([1_000, 20_000, 60_000])
+  new Loop(page, topic, random.pick(['now', 'earliest']), random.fork(), stallMs)
+
+  clock.after(random.between(0, 2 * roundTripMsMax), () => {
+    repeat(page, random.pick([3, 8, 16]), random.pick([0, 20]), () => page.world.publish(topic))
+    repeat(page, 2, 500, () => page.world.publish(random.pick(OPEN_TOPICS)))
+  })
 }
 
 /** As the rows of a table do when they appear one after another, while their values change. */

@@ -27,6 +27,7 @@ export type Violation =
   | "10: a tab gets the previous user's message"
   | '11: a cursor is ahead of its loop'
   | '11: a loop throws without a reason'
+  | '12: the user of a stalled loop has left'
   | 'the client reports an uncaught error'
 
 /** What has happened in one run. */

@@ -1,8 +1,15 @@
 // Runs the client through simulated scenarios. tests/README.md describes the model, and `make client-model` its options.
-import {expect, test} from 'vitest'
+import {expect, test, vi} from 'vitest'
 
 import {loadLibrary} from './library.js'
 import {describeFailures, search, trace} from './search.js'
+
+// A few messages fill the queue of a loop, since the checks of thousands would take too long.
+vi.mock(import('../../src/basics/limits.js'), async (original) => ({
+  ...(await original()),
+  UNREAD_MAX: 2 as never,
+  EXCESS_CHARS_MAX: 300 as never,
+}))
 
 const FIXED_RUNS = 300
 
@@ -21,7 +28,7 @@ const COVERAGE = {
   tabs: ['tab closes (hub in a tab)', 'tab closes (hub in a worker)'],
   users: ['sign in', 'sign out', 'publish fails (user-changed)', 'subscription fails (unauthenticated)'],
   cookies: ['cookie tab', 'cookie tab (named)', 'publish fails (closed)'],
-  loops: ['loop gets', 'loop throws'],
+  loops: ['loop gets', 'loop throws', 'loop stalls beside other subscriptions'],
   presence: ['join or leave', 'members', 'status'],
   lists: ['rows', 'removal', 'bulk update', 'reload', 'load fails'],
   transports: ['live (stream)', 'live (polling)', 'live (buffered)'],

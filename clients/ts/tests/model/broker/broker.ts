@@ -22,6 +22,8 @@ export class Broker {
   readonly logs = [this.log]
   presence = new Presence()
   readonly streams = new Set<Stream>()
+  /** When a stream that selected a topic by name has last ended. */
+  readonly leftAt = new Map<string, number>()
   readonly rejections: Rejection[] = []
   /** Until this time, it accepts neither publishes nor new streams. */
   unavailableUntil = 0
@@ -57,6 +59,12 @@ export class Broker {
   /** The log of a cursor's epoch. */
   logOf(cursor: string): Log {
     return this.logs.find(({epoch}) => cursor.startsWith(epoch)) as Log
+  }
+
+  /** For how long no stream has selected a topic by name, which is what makes a user its member. */
+  msWithoutStream(topic: string): number {
+    if ([...this.streams].some(({topics}) => topics.includes(topic))) return 0
+    return this.clock.now() - (this.leftAt.get(topic) ?? -Infinity)
   }
 
   publish(topic: string, content: Content): Acknowledgement {

@@ -18,6 +18,7 @@ export interface StreamHost {
   readonly log: Log
   readonly presence: Presence
   readonly streams: Set<Stream>
+  readonly leftAt: Map<string, number>
 }
 
 /** The response to `GET /sse`: a stream, or with the parameter `wait`, a poll. */
@@ -45,6 +46,11 @@ export class Stream {
     this.#watch = new PresenceWatch(host.presence, query)
     this.#openedAt = host.clock.now()
     this.#deletionsAtOpening = host.log.deletions.length
+  }
+
+  /** The topics that it selects by name. */
+  get topics(): string[] {
+    return this.#query.getAll('topic')
   }
 
   open(tokenLifeMs: number): void {
@@ -174,7 +180,9 @@ export class Stream {
   }
 
   #release(): void {
-    this.#host.streams.delete(this)
+    const {clock, leftAt, streams} = this.#host
+    streams.delete(this)
+    for (const topic of this.topics) leftAt.set(topic, clock.now())
     for (const cancel of this.#timers.values()) cancel()
   }
 }

@@ -8,7 +8,13 @@ import {Watch} from './watch.js'
 
 type Start = 'now' | 'earliest' | {readonly after: string}
 
-/** A worker that reads one topic with `for await`, saves its cursor, and doesn't handle gaps. It checks invariant 11. */
+/** The node's default for `--presence-grace`. */
+const PRESENCE_GRACE_MS = 10_000
+
+/**
+ * A worker that reads one topic with `for await`, saves its cursor, and doesn't handle gaps. It checks the invariants 11
+ * and 12.
+ */
 export class Loop extends Watch {
   protected readonly subscription: MessageStream
   readonly #keepsNothing: boolean
@@ -19,7 +25,8 @@ export class Loop extends Watch {
   readonly #handled = new Set<Entry>()
   #isReady = false
 
-  constructor(page: Page, topic: string, from: Start, random: Random) {
+  /** @param stallMs How long it hangs after its first message. */
+  constructor(page: Page, topic: string, from: Start, random: Random, stallMs = 0) {
     super(page, 'loop', [topic], JSON.stringify(from))
     this.#keepsNothing = RETENTION[topic] === 0
     this.#from = from
@@ -34,7 +41,7 @@ export class Loop extends Watch {
       () => this.#onReady(),
       () => {},
     )
-    this.#run(random).catch((error: ReplError) => error.code === 'gap' && this.#onGapError(error.cause as Gap))
+    this.#run(random, stallMs).catch((error: ReplError) => error.code === 'gap' && this.#onGapError(error.cause as Gap))
   }
 
   override stop(): void {
@@ -50,8 +57,7 @@ export class Loop extends Watch {
     return owed && `lacks message ${owed.position}`
   }
 
-  async #run(random: Random): Promise<void> {
-    const {clock} = this.page.world
+  async #run(random: Random, stallMs: number): Promise<void> {
     const workMs = random.pick([0, 30, 1_000])
     for await (const {id} of this.subscription) {
       this.record('loop gets', id)
@@ -60,10 +66,28 @@ export class Loop extends Watch {
       this.#waiveExpectedLosses()
       this.#handled.add(this.#ledger.recordMessage(id))
       this.#saveCursor()
-      await clock.wait(workMs)
+      if (stallMs > 0 && this.#handled.size === 1) await this.#stall(stallMs)
+      await this.#work(workMs)
       this.#saveCursor()
       if (this.page.isClosed) break
     }
+  }
+
+  /** `ready` waits for a history that doesn't fit in the queue, and so for the loop. */
+  async #work(ms: number): Promise<void> {
+    this.ownDelayMs += ms
+    await this.page.world.clock.wait(ms)
+  }
+
+  /** The other subscriptions check their own deadlines meanwhile. */
+  async #stall(ms: number): Promise<void> {
+    const {world, watchers} = this.page
+    this.record(watchers.size > 1 ? 'loop stalls beside other subscriptions' : 'loop stalls')
+    await this.#work(ms)
+
+    if (!watchers.has(this) || !world.isUnhindered || world.accounts.length > 1) return
+    const isPresent = this.names.every((topic) => world.broker.msWithoutStream(topic) < PRESENCE_GRACE_MS)
+    if (!isPresent) world.journal.violate('12: the user of a stalled loop has left', this.label)
   }
 
   #onReady(): void {

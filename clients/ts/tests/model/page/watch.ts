@@ -14,6 +14,8 @@ export abstract class Watch implements Watcher {
   protected readonly page: Page
   protected readonly calledAt: number
   protected abstract readonly subscription: {unsubscribe(): void}
+  /** How long the application itself has delayed the start. */
+  protected ownDelayMs = 0
   readonly #tokensBeforeCall: number
   readonly #account: Account
   #isStarting = true
@@ -81,7 +83,7 @@ export abstract class Watch implements Watcher {
   }
 
   #endWait(outcome: string): void {
-    if (this.#isStarting) checkDeadline(this.page.world, this.calledAt, `${this.label} ${outcome}`)
+    if (this.#isStarting) checkDeadline(this.page.world, this.calledAt + this.ownDelayMs, `${this.label} ${outcome}`)
     this.#isStarting = false
   }
 
