@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -15,6 +16,46 @@ import (
 	"testing"
 	"time"
 )
+
+func TestAStalledLoopHoldsUpNoOtherSubscription(t *testing.T) {
+	t.Parallel()
+	node := startNode(t, "--auto-create", "--max-bytes=100MB")
+
+	var http2 http.Protocols
+	http2.SetUnencryptedHTTP2(true)
+	shared := &http.Transport{Protocols: &http2}
+	t.Cleanup(shared.CloseIdleConnections)
+
+	for topic, httpClient := range map[string]*http.Client{"own-connections": nil, "one-connection": {Transport: shared}} {
+		t.Run(topic, func(t *testing.T) {
+			client := connect(t, Config{URLs: []string{node.URL}, HTTPClient: httpClient})
+			stalled, stopStalled := iter.Pull2(client.Subscribe(limited(t), fromEarliest(topic)))
+			defer stopStalled()
+			other, stopOther := iter.Pull2(client.Subscribe(limited(t), fromEarliest(topic)))
+			defer stopOther()
+
+			expectNext := func(next func() (*Message, error, bool), seq int) {
+				message, err, _ := next()
+				check(t, err)
+				expect(t, message.Seq, seq)
+			}
+
+			publishValues(t, client, topic, "first")
+			expectNext(stalled, 1)
+			expectNext(other, 1)
+
+			// 10 MB are more than the buffers of a socket, and than the flow control window of a stream.
+			const count = 200
+			for i := range count {
+				publishValues(t, client, topic, strings.Repeat("x", 50_000))
+				expectNext(other, 2+i)
+			}
+			for i := range count {
+				expectNext(stalled, 2+i)
+			}
+		})
+	}
+}
 
 func TestSubscribe(t *testing.T) {
 	t.Parallel()
