@@ -1,8 +1,11 @@
 import asyncio
+import base64
+import json
 import logging
 import math
 import os
 import subprocess
+from pathlib import Path
 
 import httpx
 import jwt
@@ -11,7 +14,7 @@ from adapters import PATIENT, take_until
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from nodes import PROGRAM, WAIT
-from repl_broker import AsyncClient, Message, Ready, RefusedError, Reset, UnavailableError, _bearer, sign_token
+from repl_broker import AsyncClient, Message, Ready, RefusedError, Reset, UnavailableError, _bearer, _grants, sign_token
 
 # As Notepad saves it.
 SECRET = b"\xef\xbb\xbf" + b"0123456789abcdef" * 4 + b"\r\n"
@@ -254,3 +257,36 @@ def test_the_latest_values_start_over_with_a_new_token(connect, guarded, topic):
     assert until_ready() == [Reset, a, Ready]
     guarded.request("POST", "/revocations", {"token": topic}, operator)
     assert until_ready() == [Reset, b, Ready]
+
+
+def test_the_latest_values_continue_with_a_token_that_has_the_same_grants(connect, guarded, topic):
+    a, b, pattern = f"{topic}:a", f"{topic}:b", f"{topic}:*"
+    operator = sign_token(SECRET, admin=True, publish=[a, b])
+    backend = connect(guarded.url, token=operator)
+    backend.publish(a, 1)
+    tokens = [
+        sign_token(SECRET, subject="ada", subscribe=[pattern, "conversation:2"]),
+        sign_token(SECRET, subject="ada", subscribe=[pattern, "conversation:1"], token_id=topic),
+    ]
+    events = connect(guarded.url, token=tokens.pop).subscribe(match=pattern, latest=True)
+    take_until(events, Ready)
+
+    guarded.request("POST", "/revocations", {"token": topic}, operator)
+    backend.publish(b, 2)
+    resumed = take_until(events, Ready)
+    assert [event.topic if isinstance(event, Message) else type(event) for event in resumed] == [b, Ready]
+
+
+GRANTS = json.loads((Path(__file__).parents[2] / "ts/tests/support/grants.json").read_bytes())
+
+
+def unsigned(claims):
+    payload = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
+    return f"header.{payload}.mac"
+
+
+@pytest.mark.parametrize("case", GRANTS["cases"], ids=lambda case: case["name"])
+def test_whether_two_tokens_have_the_same_grants(case):
+    one, other = (unsigned(case[name]) for name in ["one", "other"])
+    assert _grants.have_same_grants(one, other, GRANTS["patterns"]) == case["same"]
+    assert _grants.have_same_grants(other, one, GRANTS["patterns"]) == case["same"]

@@ -1,11 +1,16 @@
-import {expect, onTestFinished, test} from 'vitest'
+import {expect, onTestFinished, test, vi} from 'vitest'
 
 import {startSlowLink} from '../../../tests/browser/support/slow-link.js'
 import {systemClock} from '../src/basics/clock.js'
+import {internals} from '../src/client/internals.js'
 import {createClient, deleteTopic, history, latest, listTopics, publishAll, refreshToken} from '../src/index.js'
 import type {Client, SchemalessOptions, TopicSelection} from '../src/index.js'
+import {haveSameGrants} from '../src/latest/grants.js'
+import type {Subscriber} from '../src/streams/subscriber.js'
+import type {Transport} from '../src/streams/transport.js'
 import {Random} from './chaos/random.js'
 import {currentTest, leaderOf, startNode, startNodes, until, untilEqual} from './support/cluster.js'
+import grants from './support/grants.json' with {type: 'json'}
 import {sign, startClient, startNodeWithAuth, writer} from './support/tokens.js'
 
 function connect(url: SchemalessOptions['url'], options: Partial<SchemalessOptions> = {}): Client {
@@ -84,6 +89,33 @@ test('a new token adds and removes topics, and a forbidden topic ends only its o
   readable = ['a:2']
   await refreshToken(client)
   await untilEqual('the new permissions', () => allowed.events, ['a:1=1', 'a:2=1', '-a:1'])
+})
+
+test('a new token with the same grants for the selection downloads no value again', async () => {
+  const node = await startNodeWithAuth()
+  const backend = writer(node)
+  await backend.publish('unread:1', 0)
+  const client = connect(node.url, {tokenFor: ({subscribe}) => sign({subscribe: ['unread:*', ...subscribe]})})
+  const [, transport] = internals.get(client.onState) ?? []
+  const add = vi.spyOn(transport as Transport, 'add')
+  const {values, subscription} = watch(client, {match: 'unread:*'})
+  const reset = vi.spyOn(add.mock.lastCall?.[0] as Required<Subscriber>, 'reset')
+  await subscription.ready
+
+  await client.subscribe('conversation:1', () => {}).ready
+  await refreshToken(client)
+  await backend.publish('unread:2', 1)
+
+  await untilEqual('the new value', () => values, {'unread:1': 0, 'unread:2': 1})
+  expect(reset).toHaveBeenCalledOnce()
+})
+
+// The Python client is tested with the same cases.
+test.for(grants.cases)('whether two tokens have the same grants: $name', ({one, other, same}) => {
+  const token = (claims: object): string => `header.${Buffer.from(JSON.stringify(claims)).toString('base64url')}.mac`
+  const selection = {topics: [], patterns: grants.patterns, presence: [], users: []}
+  expect(haveSameGrants(token(one), token(other), selection)).toBe(same)
+  expect(haveSameGrants(token(other), token(one), selection)).toBe(same)
 })
 
 test('a slow loop skips to the newest value of each topic, and gets none of a deleted topic', async () => {

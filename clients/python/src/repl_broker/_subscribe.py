@@ -8,6 +8,7 @@ import httpx
 
 from ._delivered import Delivered
 from ._exchange import Request
+from ._grants import have_same_grants
 from ._json import parse
 from ._latest import Lateness, without_values
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready, Reset
@@ -78,7 +79,7 @@ class Subscription:
                     if self._start:
                         self._start.check_response(response.headers)
                     if self._is_latest:
-                        self._start_over_if_token_changed()
+                        self._start_over_if_grants_changed()
                     lateness = Lateness(response.headers) if self._is_latest else None
 
                     async for chunk in io.chunks(response):
@@ -116,10 +117,14 @@ class Subscription:
             headers["Last-Event-ID"] = self._cursor
         return Request("GET", "/sse", {**self._selection, **start}, headers)
 
-    def _start_over_if_token_changed(self) -> None:
-        """Raises `Reopen` to get all topics again, since a new token may allow more or fewer of them."""
+    def _start_over_if_grants_changed(self) -> None:
+        """Raises `Reopen` to get all topics again if a new token may allow more or fewer of them."""
         previous, self._token = self._token, self._attempts.token
-        if self._token != previous and (id := without_values(self._cursor)) != self._cursor:
+        names = [*self._selection["topic"], *self._selection["match"]]
+        if self._token == previous or have_same_grants(previous, self._token, names):
+            return
+
+        if (id := without_values(self._cursor)) != self._cursor:
             self._resumable = id
             raise Reopen
 

@@ -14,6 +14,7 @@ import {streamOrPoll} from '../streams/polling.js'
 import {covers, namesOf, selects, streamPath, union} from '../streams/selection.js'
 import type {MoveEvent} from '../streams/stream.js'
 import type {CreateStreamGroup, Subscriber} from '../streams/subscriber.js'
+import {haveSameGrants} from './grants.js'
 
 /**
  * Any change, such as a new subscriber or token, closes the connection, and the next one continues with the newest values.
@@ -37,8 +38,10 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
   let nextNodes: readonly string[] = []
   let cursor: Cursor | undefined
   let lastToken: string | undefined
-  /** Whether the next connection has to send all topics, because more or fewer of them may be readable. */
-  let mustStartOver = false
+  /** Whether a subscriber has been added since the last request, and so needs all topics. */
+  let hasNewSubscriber = false
+  /** Whether the permissions may have changed since the last request even if the token hasn't, as with a cookie. */
+  let isRefreshed = false
   let isSlow = false
   let attempts = 0
   /** How many connections in a row had their token expire or be revoked within {@link SHORT_LIFE_MS}. */
@@ -77,12 +80,17 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
 
   const attempt = async (url: string, token: string | undefined, markHealthy: () => void): Promise<void> => {
     const {signal} = running as AbortController
-    const needsAllTopics = mustStartOver || token !== lastToken
-    if (cursor && needsAllTopics) cursor = withoutValues(cursor)
-    mustStartOver = false
-    lastToken = token
-    nextNodes = []
     requested = [...subscribers]
+    const selection = union(requested.map(({selection}) => selection))
+
+    // A resumed stream doesn't know which topics were readable before, so other grants need all topics again.
+    const mayHaveOtherGrants = (isRefreshed || token !== lastToken) && !haveSameGrants(lastToken, token, selection)
+    if (cursor && (hasNewSubscriber || mayHaveOtherGrants)) cursor = withoutValues(cursor)
+    hasNewSubscriber = false
+    isRefreshed = false
+    lastToken = token
+
+    nextNodes = []
     if (states[0]?.kind === 'offline') setState({kind: 'connecting', attempt: ++attempts})
 
     const route = {url, ...(context.buffering.isPolling && {transport: 'polling' as const})}
@@ -165,7 +173,6 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
       truncated: () => undefined,
     }
 
-    const selection = union(requested.map(({selection}) => selection))
     const path = `${streamPath(selection, cursor && !isPoll ? {after: cursor} : 'now', context.user)}&tail=latest`
     const own = isPoll
       ? connect(context, url, `${path}&wait=0s`, token, sink, cursor)
@@ -231,7 +238,7 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
   return {
     add(subscriber) {
       subscribers.add(subscriber)
-      mustStartOver = true
+      hasNewSubscriber = true
       reconnect()
       if (running) return
 
@@ -245,7 +252,7 @@ export const createLatestStream: CreateStreamGroup = (context, onChange, onRefus
       else if (!covers(union([...subscribers].map(({selection}) => selection)), subscriber.selection)) reconnect()
     },
     replace(change) {
-      mustStartOver = true
+      isRefreshed = true
       reconnect()
       if (change === 'refresh') waiting?.abort()
     },

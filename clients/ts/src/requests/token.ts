@@ -355,7 +355,7 @@ export function userOf(token: string | undefined): string {
 }
 
 /** The claims of a JWT, unverified; none for any other token. */
-function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: unknown}} {
+export function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: unknown; subscribe?: unknown}} {
   const [, payload] = token.split('.')
   if (!payload) return {}
 
