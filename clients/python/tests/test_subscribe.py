@@ -1,11 +1,12 @@
 import asyncio
 from datetime import datetime
+from itertools import islice
 
 import httpx
 import pytest
 from adapters import PATIENT, Blocking, take_until
 from links import link
-from nodes import until
+from nodes import WAIT, until
 from repl_broker import Client, Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError, Reset, _latest, _pools
 
 
@@ -195,3 +196,25 @@ def test_publishes_reuse_a_connection_however_many_streams_are_open(node, topic,
         for number in range(3):
             client.publish(topic, number)
     assert len(connections) == 2
+
+
+@pytest.mark.parametrize(("version", "is_borrowed"), [(1, True), (2, True), (2, False)])
+def test_a_stalled_loop_holds_up_no_other_subscription(start, version, is_borrowed):
+    node = start("--max-bytes", "100MB")
+    # More than the 16 MiB of httpcore's flow control window for a whole HTTP/2 connection.
+    batches, batch = 20, ["x" * 50_000] * 20
+
+    with (
+        httpx.Client(http1=version == 1, http2=version == 2, trust_env=False) as http,
+        Client(node.url, http=http if is_borrowed else lambda: http, **PATIENT) as client,
+    ):
+        stalled, other = client.subscribe("jobs"), client.subscribe("jobs")
+        take_until(stalled, Ready)
+        take_until(other, Ready)
+
+        for _ in range(batches):
+            client.publish_batch("jobs", batch, patience=WAIT)
+            assert values(islice(other, len(batch))) == batch
+
+        count = batches * len(batch)
+        assert [message.seq for message in islice(stalled, count)] == list(range(1, count + 1))

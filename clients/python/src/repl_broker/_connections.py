@@ -7,7 +7,7 @@ from weakref import WeakValueDictionary
 
 import httpx
 
-from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_pools, uses_http2
+from ._httpcore import Pool, empty_copy, find_pools, remove_connections, replace_pools, single_use_copy, uses_http2
 
 type Use = Literal["request", "stream"]
 """What a connection is needed for: a request with a prompt response, or an event stream."""
@@ -27,6 +27,8 @@ class Connections:
         self._streams = WeakValueDictionary[int, Any]()
         self._private_pools: dict[Pool, Pool] = {}
         """Maps a pool of the httpx client to the separate pool that `isolate` uses instead."""
+        self._stream_pools = WeakValueDictionary[int, Pool]()
+        """The pools of the open HTTP/2 event streams."""
 
     def isolate[Http: (httpx.Client, httpx.AsyncClient)](self, http: Http, use: Use) -> Http:
         """The httpx client for one request. It has the settings of `http`, but not the application's HTTP/2 pools.
@@ -37,13 +39,19 @@ class Connections:
 
         The default httpx client has separate pools for streams. httpcore counts busy connections against its limit for
         idle ones, so with many streams in its pool, each request would need a new connection.
+
+        An event stream shares no HTTP/2 connection. What its loop hasn't read would use up the connection's flow control
+        window, and so stall all other requests and streams.
         """
+        if use == "stream" and uses_http2(http):
+            return replace_pools(http, self._stream_pool, uses_http2)
         if self._is_borrowed:
             return replace_pools(http, self._private_pool, uses_http2)
         return replace_pools(http, self._private_pool) if self._is_default and use == "stream" else http
 
     def private_pools(self) -> list[Any]:
-        return list(self._private_pools.values())
+        stream_pools = [pool for reference in self._stream_pools.valuerefs() if (pool := reference())]
+        return [*self._private_pools.values(), *stream_pools]
 
     def track(self, response: httpx.Response) -> None:
         if stream := response.extensions.get("network_stream"):
@@ -64,6 +72,11 @@ class Connections:
 
     def _private_pool(self, pool: Pool) -> Pool:
         return self._private_pools.get(pool) or self._private_pools.setdefault(pool, empty_copy(pool))
+
+    def _stream_pool(self, pool: Pool) -> Pool:
+        stream_pool = single_use_copy(pool)
+        self._stream_pools[id(stream_pool)] = stream_pool
+        return stream_pool
 
 
 def shut_down(connection: socket.socket | None) -> None:

@@ -65,6 +65,13 @@ def empty_copy(pool: Pool) -> Pool:
     return result
 
 
+def single_use_copy(pool: Pool) -> Pool:
+    """An empty copy of a pool, for one request. It closes its connection when the response is closed."""
+    result = empty_copy(pool)
+    vars(result)["_max_keepalive_connections"] = 0
+    return result
+
+
 def remove_connections(pool: Pool, sender: int, used_streams: Container[object]) -> list[Any]:
     """Removes the connections that the client with the id `sender` has used, unless other code is using them now.
 
