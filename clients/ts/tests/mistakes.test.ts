@@ -32,9 +32,9 @@ test("Pusher's order of arguments is rejected", async () => {
   }
 })
 
-test('an unknown option is rejected with the closest name', async () => {
+test('an unknown option is rejected with the valid names', async () => {
   const client = createClient({url: NOWHERE})
-  const calls: [unknown: string, closest: string, call: (options: never) => unknown][] = [
+  const calls: [unknown: string, meant: string, call: (options: never) => unknown][] = [
     ['timeoutMs', 'answerMs', createClient],
     ['Name', 'name', createSharedClient],
     ['idempotencyKey', 'key', (options) => client.publish('a', 1, options)],
@@ -61,9 +61,11 @@ test('an unknown option is rejected with the closest name', async () => {
     ['onGaps', 'onGap', (options) => useSubscription('a', () => {}, options)],
     ['loader', 'load', (options) => useRows('a', options)],
   ]
-  for (const [unknown, closest, call] of calls) {
+  for (const [unknown, meant, call] of calls) {
     const attempt = async (): Promise<unknown> => call({[unknown]: 1} as never)
-    await expect(attempt()).rejects.toThrow(`has no option \`${unknown}\`: did you mean \`${closest}\`?`)
+    await expect(attempt()).rejects.toThrow(
+      new RegExp(`has no option \`${unknown}\`. Its options are: .*\\b${meant}\\b`),
+    )
   }
 
   const misplaced = createTopic(client, 'a', {}, {retention: {maxMessages: 1}} as never)
