@@ -20,17 +20,21 @@ export interface Policy extends PolicySettings {
   readonly warning?: string
 }
 
-/** Sets or replaces the policy of a pattern. Existing topics stay as they are. Requires the `admin` permission. */
+/**
+ * Sets or replaces the policy of a pattern. Existing topics stay as they are. `settings` may be a {@link Policy} from
+ * {@link listPolicies}. Requires the `admin` permission.
+ */
 export async function setPolicy(
   client: AnyClient,
   pattern: string,
   settings: PolicySettings,
   options?: RequestOptions,
 ): Promise<Policy> {
-  checkOptions('a policy', settings, ['retention', 'autoCreate', ...SETTING_NAMES])
+  const body = settingsOf(settings)
+  checkOptions('a policy', body, ['retention', 'autoCreate', ...SETTING_NAMES])
   checkRetention(settings.retention)
   checkOptions('setPolicy', options, REQUEST_OPTION_NAMES)
-  return (await send(client, 'PUT', policyPath(pattern), 'pattern', settings, options)) as Policy
+  return (await send(client, 'PUT', policyPath(pattern), 'pattern', body, options)) as Policy
 }
 
 /** Returns all policies, sorted by the bytes of their patterns. Requires the `admin` permission. */
@@ -43,6 +47,13 @@ export async function listPolicies(client: AnyClient, options?: RequestOptions):
 export async function deletePolicy(client: AnyClient, pattern: string, options?: RequestOptions): Promise<void> {
   checkOptions('deletePolicy', options, REQUEST_OPTION_NAMES)
   await send(client, 'DELETE', policyPath(pattern), '', undefined, options).catch(ignore('policy-not-found'))
+}
+
+/** Leaves out the members that only describe a policy. A value that is no object is left for the check to reject. */
+function settingsOf(policy: Partial<Policy>): PolicySettings {
+  if (typeof policy !== 'object') return policy
+  const {pattern: _, declared: __, warning: ___, ...settings} = policy
+  return settings
 }
 
 function policyPath(pattern: string): string {
