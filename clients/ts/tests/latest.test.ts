@@ -30,7 +30,7 @@ function watch(client: Client, topics: TopicSelection) {
       events.push(`${topic}=${value}`)
     },
     {
-      latest,
+      latest: true,
       onDeleted(topic) {
         delete values[topic]
         events.push(`-${topic}`)
@@ -68,8 +68,6 @@ test('subscriptions start with the newest values, share one stream, and leave th
   await untilEqual('the complete one', () => all, [1, 2, 3, 4])
   expect([client.state.kind, first.subscription.cursor]).toEqual(['live', undefined])
   expect(() => client.subscribe('b', {latest, from: 'now'})).toThrow('latest excludes from')
-  // @ts-expect-error The option takes only the import.
-  expect(() => client.subscribe('b', {latest: true})).toThrow('import `latest`')
 })
 
 test('a new token adds and removes topics, and a forbidden topic ends only its own subscription', async () => {

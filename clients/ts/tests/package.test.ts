@@ -20,9 +20,8 @@ const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name
  * Limits against accidents, such as a backend's code in a page's bundle: the compressed size of the client, and of its
  * other entry points on top. Each is about a tenth above the real size. If a feature needs more, raise the limit.
  */
-const CORE_BYTES_MAX = 28_500
-/** With the stream of the latest values, since a tab may have to open it for other tabs. */
-const SHARED_BYTES_MAX = 4_900
+const CORE_BYTES_MAX = 30_400
+const SHARED_BYTES_MAX = 3_700
 const REACT_BYTES_MAX = 2_350
 /** With `useRows` and `useSubscription`, which only their users download. */
 const ALL_HOOKS_BYTES_MAX = 4_500

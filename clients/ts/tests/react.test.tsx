@@ -157,7 +157,7 @@ test.skipIf(noBrowser)('with `latest`, a component shows the newest values, and 
   const {client, publish, open} = await openOrders()
   await publish(1, 1, 'paid')
   await publish(1, 2, 'sent')
-  const page = await open('{latest}')
+  const page = await open('{latest: true}')
   await waitForItems(page, 'orders:1 sent')
 
   await publish(2, 1, 'paid')

@@ -10,25 +10,16 @@ import {createLatestStream} from './latest-stream.js'
 export type KnownValues = Map<string, Place>
 
 /** The type of {@link latest}. */
-export interface Latest {
-  readonly kind: 'latest'
-  /** @internal */
-  readonly adapt: typeof forLatestValues
-  /** @internal */
-  readonly createSkipping: typeof createSkipping
-}
+export type Latest = true
 
-/**
- * The value for the option `latest` of a subscription or a hook: `client.subscribe(topics, handler, {latest})`. It is
- * an import, so that only the pages that use it download its code.
- */
-export const latest: Latest = {kind: 'latest', adapt: forLatestValues, createSkipping}
+/** `true`, so that the option `{latest: true}` can be written as `{latest}`. */
+export const latest: Latest = true
 
 /**
  * Turns a subscriber into one for the latest values. It skips values that it has had, and reports a deletion for each
  * topic that isn't sent again after a reset. Its ids can't resume a subscription, so `subscriber` gets no cursor.
  */
-function forLatestValues(subscriber: Subscriber, known: KnownValues = new Map()): Subscriber {
+export function forLatestValues(subscriber: Subscriber, known: KnownValues = new Map()): Subscriber {
   /** The known topics that haven't been sent since the last reset. */
   let unconfirmed = new Set<string>()
 
@@ -58,7 +49,7 @@ function forLatestValues(subscriber: Subscriber, known: KnownValues = new Map())
 }
 
 /** Creates a function that lets a slow loop skip to the newest message of each topic. The topics keep their order. */
-function createSkipping(clock: Clock): (queue: (Message | Gap)[]) => (Message | Gap)[] {
+export function createSkipping(clock: Clock): (queue: (Message | Gap)[]) => (Message | Gap)[] {
   /** Since when the queue has been neither empty nor reduced to the newest messages. */
   let queuedAt = 0
 

@@ -2,7 +2,7 @@ import {report} from '../basics/callbacks.js'
 import {RefusedError} from '../basics/error.js'
 import {contextOf} from '../client/internals.js'
 import type {Client, Cursor, Gap, StartPosition, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
-import type {KnownValues, Latest} from '../latest/latest-values.js'
+import type {KnownValues} from '../latest/latest-values.js'
 import {createListeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
 import type {Store} from './use-store.js'
@@ -26,7 +26,7 @@ export interface MessageStore extends Store<View> {
 }
 
 /** Where a hook starts: at its option `from` or `latest`. */
-export type StoreStart = StartPosition | Latest
+export type StoreStart = StartPosition | 'latest'
 
 /** With `waitsForReady`, past messages are only shown once all have arrived. */
 export function createMessageStore(
@@ -98,7 +98,7 @@ export function createMessageStore(
         changeMessages()
       },
       {
-        ...(isLatest(from) ? {latest: continuing(from, known)} : {from: cursor ? {after: cursor} : from}),
+        ...(from === 'latest' ? {latest: true, knownValues: known} : {from: cursor ? {after: cursor} : from}),
         onGap(gap) {
           if (gap.reason === 'epoch') startOver()
           if (options.ignoreGaps) return
@@ -151,13 +151,4 @@ export function createMessageStore(
     serverSnapshot: () => first,
     hasData: () => view.isReady || known.size > 0 || !!(subscription?.cursor ?? cursor),
   }
-}
-
-/** Lets a subscription continue with the values that earlier ones have delivered. */
-function continuing(latest: Latest, known: KnownValues): Latest {
-  return {...latest, adapt: (subscriber) => latest.adapt(subscriber, known)}
-}
-
-function isLatest(from: StoreStart): from is Latest {
-  return 'kind' in Object(from)
 }

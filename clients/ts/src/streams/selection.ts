@@ -55,7 +55,6 @@ export function fieldsOf(from: StartPosition): StartFields {
 
 /** Throws if the start position has an unknown member, or is written as in the HTTP API or the CLI. */
 export function checkStartOptions(options: {readonly from?: StartPosition; readonly latest?: unknown}): void {
-  if (options.latest === true) throw new TypeError('import `latest`, and pass {latest}')
   if (options.latest && options.from) throw new TypeError('latest excludes from')
 
   const names = /^(after|since|last|tail)$/

@@ -4,7 +4,7 @@ import {ReplError} from '../basics/error.js'
 import {checkOptions} from '../basics/known-options.js'
 import {UNREAD_MAX} from '../basics/limits.js'
 import {onAbort} from '../basics/signal.js'
-import type {Latest} from '../latest/latest-values.js'
+import {createSkipping, forLatestValues, type KnownValues} from '../latest/latest-values.js'
 import {cursorBefore, type Cursor} from '../protocol/cursor.js'
 import {isRollback, type Gap, type Message} from '../protocol/message.js'
 import {createJoiner} from '../protocol/parts.js'
@@ -34,12 +34,11 @@ export interface SubscribeOptions extends GapOptions {
    */
   readonly from?: StartPosition
   /**
-   * Pass the import {@link latest}. The subscription starts with the newest message of each topic, and skips to the
-   * newest ones whenever the link, your loop or a reconnect falls behind. Messages then keep their order only within a
-   * topic. `onDeleted` reports each topic that has lost its value, however long the client was offline. The subscription
-   * takes no `from`, and has no `cursor`.
+   * Starts with the newest message of each topic, and skips to the newest ones whenever the link, your loop or a
+   * reconnect falls behind. Messages then keep their order only within a topic. `onDeleted` reports each topic that has
+   * lost its value, however long the client was offline. The subscription takes no `from`, and has no `cursor`.
    */
-  readonly latest?: Latest | false | undefined
+  readonly latest?: boolean | undefined
   /** Called when a topic is deleted. The subscription continues if the topic is created again. */
   readonly onDeleted?: (topic: string) => void
   /**
@@ -57,6 +56,8 @@ export interface SubscribeOptions extends GapOptions {
   readonly signal?: AbortSignal
   /** @internal Called when `ready` resolves, and again when the replay that follows an `epoch` gap is over. */
   readonly onReady?: () => void
+  /** @internal With `latest`: the values that earlier subscriptions have delivered, which this one continues. */
+  readonly knownValues?: KnownValues
 }
 
 export interface Subscription {
@@ -104,7 +105,7 @@ export const READ_OPTION_NAMES = ['from', 'latest', 'onGap', 'ignoreGaps', 'onDe
 /** Throws if the arguments that an application has passed to `subscribe` have an unknown member. */
 export function checkSubscribeArguments(target: TopicSelection, options: SubscribeOptions): void {
   checkStartOptions(options)
-  const {onReady: _, ...documented} = options
+  const {onReady: _, knownValues: __, ...documented} = options
   checkOptions('subscribe', documented, [...READ_OPTION_NAMES, 'signal'])
   if (typeof target === 'object' && 'match' in target) checkOptions('the selection', target, ['topics', 'match'])
 }
@@ -132,7 +133,7 @@ export function subscribe(
 
   /** Unread messages, and the gaps between them that the application doesn't handle. */
   let queue: (Message | Gap)[] = []
-  const skipOutdated = latest && latest.createSkipping(clock)
+  const skipOutdated = latest ? createSkipping(clock) : undefined
   /** The topics of which a message has arrived. It is unset once the subscription is ready. */
   let begun: Set<string> | undefined = new Set()
   /** The iterator waits on this to learn whether it may pass the gap at the front of the queue. */
@@ -250,7 +251,7 @@ export function subscribe(
     },
   }
 
-  const registered = latest ? latest.adapt(subscriber) : subscriber
+  const registered = latest ? forLatestValues(subscriber, options.knownValues) : subscriber
   const suspension = handler || latest ? undefined : createSuspension(context.plainTransport, subscriber)
 
   const close = (why: ReplError | true): void => {

@@ -1,7 +1,7 @@
 import {StrictMode, useState} from 'react'
 import {createRoot} from 'react-dom/client'
 
-import {createClient, latest} from '../../src/index.js'
+import {createClient} from '../../src/index.js'
 import {ReplProvider, useTopics, type InitialOptions} from '../../src/react/index.js'
 
 interface Order {
@@ -43,7 +43,6 @@ function App(props: Props) {
 
 /** Connects to the broker at `url`, and renders the orders that match a pattern. */
 Object.assign(globalThis, {
-  latest,
   rendered,
   start(url: string, options: Props['options'] = {initial: []}) {
     createRoot(document.body).render(
