@@ -18,7 +18,8 @@ export function haveSameGrants(one: string | undefined, other: string | undefine
 /** The `subscribe` patterns of a token that overlap a selection, or `undefined` if it has no valid `repl` claim. */
 function grantsFor(token: string | undefined, selection: Selection): Set<string> | undefined {
   const {repl} = claimsOf(token)
-  if (!repl) return undefined
+  // A provider may encode the claim as a string.
+  if (!repl || typeof repl !== 'object') return undefined
 
   const grants = [repl.subscribe ?? []].flat()
   if (!grants.every((grant) => typeof grant === 'string')) return undefined
