@@ -75,6 +75,31 @@ test('a stalled loop holds up no other subscription, keeps its user present, and
   expect(all).toEqual(range(JOBS + 1))
 })
 
+test('a loop that stalls in its history gets only what it has asked for, and keeps its user present', async () => {
+  const node = await startNode('--auto-create')
+  const backend = connect({url: node.url})
+  const topics = range(JOBS).map((number) => `device:${number}`)
+  for (let first = 0; first < JOBS; first += 200) {
+    const batch = topics.slice(first, first + 200).map((topic) => ({topic, value: PADDING}))
+    await publishAll(backend, batch)
+  }
+  // A stream that resumed from a cursor among the devices would send both of these.
+  await backend.publish('room', 'older')
+  await backend.publish('room', 'newest')
+
+  const client = connect({url: node.url, as: 'ada'})
+  const replies = collect(client, 'replies')
+  const loop = client.subscribe({topics: 'room', match: 'device:*'}, {from: {last: 1}})
+  await until('a stream that keeps the user present', async () => {
+    const {streams} = (await (await fetch(`${node.url}/streams`)).json()) as {streams: {topics: string[]}[]}
+    return streams.filter((stream) => stream.topics.includes('room')).length > 1
+  })
+  await backend.publish('replies', 'done')
+  await untilEqual('the reply', () => values(replies), ['done'])
+
+  expect(await take(loop, JOBS + 1)).toEqual([...topics.map(() => 1), 2])
+})
+
 test('a loop beside another subscription gets a whole burst that its topic does not retain', async () => {
   const world = new Simulation()
   const client = world.connect()

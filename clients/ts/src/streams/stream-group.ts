@@ -145,6 +145,7 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
     const mustWait = connecting.length > 0 || usable.length >= streamsMax
     if (!stream && mustWait) {
       waiting.add(subscriber)
+      for (const other of usable) other.stopWaitingForLoop()
       return
     }
 
@@ -287,9 +288,9 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
       hasStreamChanged = true
       reconcileSoon()
     },
-    hasOneSubscriber() {
-      const [first] = streams
-      return streams.size === 1 && first?.positions.all.size === 1 && added.size === 0 && waiting.size === 0
+    mayPause(stream) {
+      if (stream.positions.all.size !== 1 || waiting.size > 0) return false
+      return stream.isReplayingStart() || (streams.size === 1 && added.size === 0)
     },
     restart(subscriber) {
       detach(subscriber)
@@ -334,7 +335,9 @@ export const createStreamGroup: CreateStreamGroup = (context, onChange, onRefusa
   return {
     add(subscriber) {
       added.add(subscriber)
-      for (const stream of streams) stream.stopWaitingForLoop()
+      for (const stream of streams) {
+        if (!stream.isReplayingStart()) stream.stopWaitingForLoop()
+      }
       reconcileSoon()
       wakeIfDenied()
     },

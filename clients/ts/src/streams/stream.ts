@@ -12,7 +12,7 @@ import type {Connection, ConnectionSink} from './connection.js'
 import {createDispatcher, parse, type Dispatcher} from './dispatcher.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
-import {streamPath, union, type Selection, type StartPosition} from './selection.js'
+import {fieldsOf, streamPath, union, type Selection, type StartPosition} from './selection.js'
 import {earliestStart, locateStarts, positionOf} from './start.js'
 import type {StreamContext} from './stream-context.js'
 import type {Start, Subscriber} from './subscriber.js'
@@ -29,8 +29,8 @@ export interface StreamOwner {
   opened(stream: Stream): void
   /** A stream's state has changed, or the stream needs a replacement. */
   changed(): void
-  /** Whether the owner has only one subscriber, for which a stream may therefore wait. */
-  hasOneSubscriber(): boolean
+  /** Whether a stream can wait for its subscriber's slow loop without holding up another subscriber. */
+  mayPause(stream: Stream): boolean
   /** A subscriber has to move to a stream that begins at its call of `subscribe`. */
   restart(subscriber: Subscriber): void
   /** Called when a connection has replayed a lot of history that all subscribers skip, most recently `message`. */
@@ -89,7 +89,9 @@ export interface Stream {
   add(subscriber: Subscriber): void
   /** Requests a replacement, and continues until it takes over. */
   replace(nextNodes?: readonly string[]): void
-  /** Stops waiting for a slow loop, because the owner has got another subscriber. */
+  /** Whether the stream still replays the history at which its subscribers start, such as `{last: n}`. */
+  isReplayingStart(): boolean
+  /** Stops waiting for a slow loop, because another subscriber depends on the stream. */
   stopWaitingForLoop(): void
   /** Drops the connection at once, and resumes from the cursor. */
   reconnect(): void
@@ -134,6 +136,7 @@ export function openStream(
   /** Ends the connection's latest pause for a slow loop. It is unset if the connection has never paused. */
   let endPause: (() => void) | undefined
 
+  let hasBeenLive = false
   let attempts = 0
   /** How many connections in a row had their token expire or be revoked within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -144,6 +147,7 @@ export function openStream(
     const {shownState} = stream
     const isSettled = state.kind === 'live' || state.kind === 'offline'
     if (isSettled) stream.shownState = undefined
+    if (state.kind === 'live') hasBeenLive = true
 
     // Listeners are called for each new object, so keep the one that they have seen if it is equal.
     const isUnchanged = shownState && JSON.stringify(state) === JSON.stringify(shownState)
@@ -195,15 +199,17 @@ export function openStream(
 
   /**
    * If a `for await` loop has a full queue, and nothing else depends on the stream, returns a promise that settles when
-   * the stream may continue. Otherwise the subscription bounds its queue itself: see `Suspension`.
+   * the stream may continue. Otherwise the subscription bounds its queue itself: see `Suspension`. That resumes
+   * from a cursor, which can't say how much history was asked for. So a stream that replays its start pauses if it can.
    */
   const backPressure = (): Promise<unknown> | undefined => {
-    if (!owner.hasOneSubscriber() || mayKeepUserPresent()) return undefined
+    if (!owner.mayPause(stream) || (mayKeepUserPresent() && !stream.isReplayingStart())) return undefined
 
     const [subscriber] = stream.positions.all
     const drained = subscriber?.drained()
     if (!drained) return undefined
 
+    if (mayKeepUserPresent()) subscriber?.keepUserPresent?.()
     return new Promise<void>((resolve) => {
       endPause = resolve
       void drained.finally(resolve)
@@ -389,6 +395,7 @@ export function openStream(
     mustReplace: false,
     nextNodes: [],
     isFresh: () => !stream.positions.cursor && (!stream.url || stream.state.kind === 'offline'),
+    isReplayingStart: () => !hasBeenLive && from !== 'now' && !fieldsOf(from).after,
     idleMs: () => connection?.idleMs() ?? 0,
     add(subscriber) {
       stream.positions.add(subscriber)

@@ -52,6 +52,8 @@ export interface Subscriber {
   end(error?: ReplError): void
   /** If the subscriber's queue is full, returns a promise that settles when it has space again. */
   drained(): Promise<unknown> | undefined
+  /** Called before its stream pauses for it in the history, and so can no longer keep its user present. */
+  keepUserPresent?(): void
 }
 
 /** When a subscription starts. A subscriber keeps this for as long as its stream may still send older messages. */

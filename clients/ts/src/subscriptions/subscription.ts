@@ -249,6 +249,7 @@ export function subscribe(
       space ??= new Promise((resolve) => (resumeStream = resolve))
       return space
     },
+    keepUserPresent: () => suspension?.addPlaceholder(),
   }
 
   const registered = latest ? forLatestValues(subscriber, options.knownValues) : subscriber

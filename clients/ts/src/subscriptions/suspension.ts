@@ -16,6 +16,8 @@ export interface Suspension {
   queued(message: Message): void
   /** Records that the loop has taken a message. */
   taken(): void
+  /** Subscribes with a placeholder until the subscriber is up to date. */
+  addPlaceholder(): void
   /** Records that the subscriber is up to date. */
   caughtUp(): void
   /** Records that the subscription has ended. */
@@ -30,13 +32,16 @@ export function createSuspension(transport: Pick<Transport, 'add' | 'remove'>, s
   let isSuspended = false
   let placeholder: Subscriber | undefined
 
+  const addPlaceholder = (): void => {
+    if (placeholder) return
+    placeholder = placeholderFor(subscriber)
+    transport.add(placeholder)
+  }
+
   const suspend = (): void => {
     isSuspended = true
     // The placeholder comes first, since a transport without subscribers drops its token and its streams.
-    if (!placeholder) {
-      placeholder = placeholderFor(subscriber)
-      transport.add(placeholder)
-    }
+    addPlaceholder()
     transport.remove(subscriber)
   }
 
@@ -69,6 +74,7 @@ export function createSuspension(transport: Pick<Transport, 'add' | 'remove'>, s
       excessChars -= excessSizes.shift() ?? 0
       if (isSuspended && unread < UNREAD_MAX) resume()
     },
+    addPlaceholder,
     caughtUp: removePlaceholder,
     close() {
       isSuspended = false
