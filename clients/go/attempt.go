@@ -32,6 +32,8 @@ type attempt struct {
 	ctx     context.Context
 	address *address
 
+	releasePermit func() // May be called before the attempt ends. Nil for a stream, which has no permit.
+
 	token        string
 	fetchesBegun int64 // How many token fetches had begun before the attempt.
 

@@ -33,8 +33,9 @@ type combinedRequest struct {
 
 // A flight says where and when a combined request was sent.
 type flight struct {
-	address *address
-	sentAt  time.Time
+	address       *address
+	sentAt        time.Time
+	releasePermit func()
 }
 
 // A topicLine has the batches of a combined request that go to one topic.
@@ -95,10 +96,8 @@ func (r *combinedRequest) add(b *batch) {
 }
 
 // awaitCombined returns what a combined request has done with a batch, or the error of ctx. The call waits for a silent
-// node as long as it would alone, and then leaves the request to those that have more time.
+// node as long as it would alone.
 func (c *Client) awaitCombined(ctx context.Context, r *combinedRequest, b *batch) (combinedOutcome, error) {
-	defer r.leave()
-
 	timeout := c.newTimeouts(ctx, b.calledAt).forHeaders(b.bytes(), 0)
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -126,12 +125,39 @@ func (c *Client) awaitCombined(ctx context.Context, r *combinedRequest, b *batch
 			continue
 		}
 
+		// The request goes on, but the retries of its calls must not wait for its permit.
+		sent.releasePermit()
 		c.noteSilence(ctx, sent.address, sent.sentAt)
 		return combinedOutcome{err: timeoutAt(sent.address), flight: sent}, nil
 	}
 }
 
-// leave cancels the request if no other call waits for it, so that it doesn't keep its permit at a silent node.
+// retryBeside runs a call's own retry, and ends it early if the combined request stores the batch after all. A node
+// that is merely slow would otherwise fail each call twice. The keys of the messages prevent duplicates.
+func (r *combinedRequest) retryBeside(ctx context.Context, b *batch, retry func(context.Context) ([]Ack, error)) ([]Ack, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	lateAcks := make(chan []Ack, 1)
+	go func() {
+		select {
+		case <-r.done:
+			if b.combined.acks != nil {
+				lateAcks <- b.combined.acks
+				cancel()
+			}
+		case <-ctx.Done():
+		}
+	}()
+
+	acks, err := retry(ctx)
+	if err != nil && len(lateAcks) > 0 {
+		return <-lateAcks, nil
+	}
+	return acks, err
+}
+
+// leave cancels the request if no other call waits for it.
 func (r *combinedRequest) leave() {
 	if r.callers.Add(-1) == 0 {
 		r.cancel()
@@ -150,7 +176,7 @@ func (c *Client) postCombined(r *combinedRequest) {
 
 	// An error leaves the batches without an outcome. Their own attempts then report it.
 	_ = c.call(ctx, func(a *attempt) error {
-		sent := &flight{address: a.address, sentAt: time.Now()}
+		sent := &flight{address: a.address, sentAt: time.Now(), releasePermit: a.releasePermit}
 		r.inFlight.Store(sent)
 		defer r.inFlight.Store(nil)
 

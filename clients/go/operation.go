@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 )
 
@@ -104,17 +105,20 @@ func (o *operation) try(send func(*attempt) error) error {
 		return err
 	}
 
+	var releasePermit func()
 	if o.kind == kindCall {
 		if err := o.client.permits.acquire(ctx); err != nil {
 			return err
 		}
-		defer o.client.permits.release()
+		releasePermit = sync.OnceFunc(o.client.permits.release)
+		defer releasePermit()
 	}
 
 	o.latest = attempt{
 		client:          o.client,
 		ctx:             ctx,
 		address:         o.route.choose(),
+		releasePermit:   releasePermit,
 		token:           token,
 		fetchesBegun:    o.client.tokens.fetchesBegun.Load(),
 		timeouts:        o.timeouts,

@@ -203,6 +203,16 @@ func TestDeadlinesInCombinedRequests(t *testing.T) {
 		expect(t, publishAfterLone(t, client, 2*time.Second, 8*time.Second, time.Hour), "[<nil> <nil> <nil>]")
 	})
 
+	simulate(t, "a response that comes during the calls' retries still counts", func(t *testing.T) {
+		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {
+			if sleep(r.Context(), 1200*time.Millisecond); r.Context().Err() != nil {
+				return silence(r)
+			}
+			return acknowledge(r)
+		})
+		expect(t, publishAfterLone(t, client, 2*time.Second, 2*time.Second), "[<nil> <nil>]")
+	})
+
 	simulate(t, "a short deadline doesn't end the request of the other calls", func(t *testing.T) {
 		var resent counter
 		client := mock(t, twoURLs, func(r *http.Request) (*http.Response, error) {

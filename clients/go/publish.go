@@ -74,6 +74,7 @@ func (c *Client) publish(ctx context.Context, b *batch) ([]Ack, error) {
 		return c.post(ctx, b, combinedOutcome{})
 	}
 
+	defer combined.leave()
 	outcome, err := c.awaitCombined(ctx, combined, b)
 	if err != nil || outcome.acks != nil {
 		return outcome.acks, err
@@ -82,11 +83,13 @@ func (c *Client) publish(ctx context.Context, b *batch) ([]Ack, error) {
 		b.noteFailure(outcome.flight.sentAt, outcome.err)
 	}
 
-	acks, err := c.post(ctx, b, outcome)
-	if err == nil && blamesCombining(outcome.err) {
-		c.combiner.beginPause()
-	}
-	return acks, err
+	return combined.retryBeside(ctx, b, func(ctx context.Context) ([]Ack, error) {
+		acks, err := c.post(ctx, b, outcome)
+		if err == nil && blamesCombining(outcome.err) {
+			c.combiner.beginPause()
+		}
+		return acks, err
+	})
 }
 
 // post stores a batch through its own route, with retries. combined is zero if the batch was in no combined request.
