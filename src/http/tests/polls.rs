@@ -113,6 +113,32 @@ async fn a_repeated_deletion_does_not_end_a_poll_for_the_latest_values() {
 }
 
 #[tokio::test]
+async fn a_value_that_is_lost_between_two_polls_for_the_latest_values_ends_only_the_next_one() {
+    let api = Api::with_topics(&["news"]).await;
+    api.post("/topics/news", r#"{"value":1}"#).await;
+    let mut poller = Poller::start(&api, "topic=news&tail=latest").await;
+    api.patch("/topics/news", r#"{"retention":{"maxMessages":0}}"#).await;
+    let events = poller.poll("50s").await;
+    assert!(events.contains("repl.topic") && !has_waited(&events), "{events}");
+
+    let open = poller.open("50s").await;
+    tokio::time::pause();
+    let events = poller.finish(open).await;
+    assert!(has_waited(&events), "{events}");
+}
+
+#[tokio::test]
+async fn a_poll_for_the_latest_values_waits_while_the_cluster_has_never_had_a_message() {
+    let api = Api::with_topics(&["news"]).await;
+    let mut poller = Poller::start(&api, "topic=news&tail=latest").await;
+
+    let open = poller.open("50s").await;
+    tokio::time::pause();
+    let events = poller.finish(open).await;
+    assert!(has_waited(&events), "{events}");
+}
+
+#[tokio::test]
 async fn a_poll_has_only_the_changes_of_presence_since_the_last_one() {
     let api = Api::start().await;
     api.post("/topics", r#"{"name":"room","presence":true}"#).await;

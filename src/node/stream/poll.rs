@@ -15,7 +15,7 @@ use super::{Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamReq
 use crate::broker::frame::{self, Control, GapReason};
 use crate::broker::{Delivery, Subscription};
 use crate::diagnosis::{EndReason, POLL_SERIES};
-use crate::domain::Selection;
+use crate::domain::{Position, Selection};
 use crate::node::HandoverAddress;
 use crate::node::Node;
 use crate::node::history::ReadError;
@@ -48,9 +48,9 @@ pub(crate) struct PollToken {
     pub(crate) series: u64,
     /// The client has all changes of presence up to this version.
     presence_version: u64,
-    /// The cluster's count of topic deletions if the poll has reported a deletion, or else 0. An unchanged count tells
+    /// [`Poll::deletion_version`] if the poll has reported a deletion, or else 0. An unchanged version tells
     /// the next poll that the client already knows the deletions that it finds.
-    topic_deletion_count: u64,
+    deletion_version: u64,
     /// The handover for the next poll, if any.
     pub(crate) handover: Option<HandoverAddress>,
 }
@@ -65,11 +65,14 @@ pub(super) struct Poll {
     /// Wakes the poll when watched presence changes. The delivered events are discarded: the poll reads the changes
     /// from the state, which also has their version.
     presence_changes: Option<Subscription>,
-    /// The cluster's count of topic deletions when the poll opened. The next poll compares it to detect new deletions.
-    topic_deletion_count: u64,
+    /// A number that grows with each deletion that the poll could report, as of its opening. The next poll compares it to
+    /// detect new deletions.
+    deletion_version: u64,
     /// Whether a topic deletion that this poll reports may be news to the client. Only then does it end the poll early.
     may_have_new_deletion: bool,
     has_reported_deletion: bool,
+    /// Whether the client knows that the cluster has never had a message. Each of its polls gets `repl.reset` again.
+    knows_cluster_is_empty: bool,
     handover: Option<HandoverAddress>,
 }
 
@@ -88,7 +91,8 @@ impl Poll {
         let opened = Instant::now();
         let watched =
             Selection { topics: request.presence_targets.internal_topics().collect(), ..Selection::default() };
-        let topic_deletion_count = node.inner.consensus.replica().read(Machine::deletion_count);
+        let version_of = if request.latest.is_some() { Machine::removal_version } else { Machine::deletion_count };
+        let deletion_version = node.inner.consensus.replica().read(version_of);
         let is_behind = || request.start != Start::Cursor(node.cursor());
 
         let presence_changes =
@@ -99,10 +103,10 @@ impl Poll {
             previous_token: token,
             series: token.map_or_else(PollToken::new_series, |token| token.series),
             presence_changes,
-            topic_deletion_count,
-            may_have_new_deletion: token
-                .map_or_else(is_behind, |token| token.topic_deletion_count != topic_deletion_count),
+            deletion_version,
+            may_have_new_deletion: token.map_or_else(is_behind, |token| token.deletion_version != deletion_version),
             has_reported_deletion: false,
+            knows_cluster_is_empty: node.cursor().position == Position::ZERO && !is_behind(),
             handover,
         }
     }
@@ -131,6 +135,7 @@ impl Poll {
                     return;
                 }
             }
+            Control::Reset {} if self.knows_cluster_is_empty => return,
             // The client's cursor is from another epoch, so the token from its previous poll is invalid too.
             Control::Gap { reason: GapReason::Epoch, .. } => self.previous_token = None,
             Control::Gap { .. }
@@ -148,7 +153,7 @@ impl Poll {
         PollToken {
             series: self.series,
             presence_version,
-            topic_deletion_count: if self.has_reported_deletion { self.topic_deletion_count } else { 0 },
+            deletion_version: if self.has_reported_deletion { self.deletion_version } else { 0 },
             handover: self.handover,
         }
     }
@@ -242,7 +247,7 @@ impl PollToken {
 
 impl fmt::Display for PollToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.series, self.presence_version, self.topic_deletion_count)?;
+        write!(f, "{}.{}.{}", self.series, self.presence_version, self.deletion_version)?;
         self.handover.iter().try_for_each(|handover| write!(f, ".{handover}"))
     }
 }
@@ -255,14 +260,14 @@ impl FromStr for PollToken {
         let mut number = || fields.next().and_then(|number| number.parse().ok()).ok_or(());
         let series = number()?;
         let presence_version = number()?;
-        let topic_deletion_count = number()?;
+        let deletion_version = number()?;
 
         // A node of 0.10.0 names only itself, and keeps its handover under the series.
         let of_previous_release = |keeper: &str| HandoverAddress::parse(&format!("{keeper}.{series}"));
         let handover =
             fields.next().and_then(|text| HandoverAddress::parse(text).or_else(|| of_previous_release(text)));
 
-        let token = Self { series, presence_version, topic_deletion_count, handover };
+        let token = Self { series, presence_version, deletion_version, handover };
         if POLL_SERIES.contains(&token.series) { Ok(token) } else { Err(()) }
     }
 }

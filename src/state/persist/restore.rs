@@ -293,7 +293,7 @@ impl MachineBuilder {
             unlogged_presence_changes: UnloggedPresenceChanges::default(),
             key_deletion_times: KeyDeletionTimes::unknown_up_to(meta.time),
             deleted_message_times: DeletedMessageTimes::unknown_up_to(meta.time, meta.position),
-            emptied_topics: EmptiedTopics::unknown_up_to(meta.position),
+            emptied_topics: EmptiedTopics::unknown_up_to(meta.time, meta.position),
             timeline,
             restored_checkpoint_index: meta.applied,
             placeholders: BTreeMap::new(),

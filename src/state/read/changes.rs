@@ -113,6 +113,12 @@ impl Machine {
         })
     }
 
+    /// Increases whenever a topic is deleted or emptied. Unlike a count since the node's start, it is the same on all nodes
+    /// once a topic has been emptied since then.
+    pub(crate) fn removal_version(&self) -> u64 {
+        self.deletion_count() + self.emptied_topics.last_time.as_millis()
+    }
+
     /// Whether [`Self::change_since`] knows all deletions that a reader at this position needs.
     pub(crate) fn knows_deletions_since(&self, since: Position) -> bool {
         since == Position::ZERO || self.tombstones.dropped_deletions_up_to.is_none_or(|up_to| up_to < since)

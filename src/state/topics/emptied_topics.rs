@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::domain::{Position, TopicName};
+use crate::domain::{Position, Timestamp, TopicName};
 
 /// A reader that has missed more than this many searches all of its topics, and is told of each that is empty.
 const EMPTIED_TOPICS_MAX: usize = 10_000;
@@ -17,15 +17,18 @@ pub(in crate::state) struct EmptiedTopics {
     by_name: BTreeMap<TopicName, Position>,
     /// An upper bound for the topics that aren't listed.
     unknown_up_to: Position,
+    /// When a topic was last emptied, or an upper bound.
+    pub(in crate::state) last_time: Timestamp,
 }
 
 impl EmptiedTopics {
-    /// Starts the record after a restore at this position.
-    pub(in crate::state) fn unknown_up_to(position: Position) -> Self {
-        Self { unknown_up_to: position, ..Self::default() }
+    /// Starts the record after a restore at this time and position.
+    pub(in crate::state) fn unknown_up_to(time: Timestamp, position: Position) -> Self {
+        Self { unknown_up_to: position, last_time: time, ..Self::default() }
     }
 
-    pub(in crate::state) fn add(&mut self, name: TopicName, position: Position) {
+    pub(in crate::state) fn add(&mut self, name: TopicName, time: Timestamp, position: Position) {
+        self.last_time = time;
         self.oldest_first.push_back((position, name.clone()));
         self.by_name.insert(name, position);
 
@@ -63,9 +66,9 @@ mod tests {
         let newest = EMPTIED_TOPICS_MAX as u64 + 3;
         let mut emptied = EmptiedTopics::default();
         for number in 1..newest {
-            emptied.add(name(number), Position::new(number));
+            emptied.add(name(number), Timestamp::default(), Position::new(number));
         }
-        emptied.add(name(3), Position::new(newest));
+        emptied.add(name(3), Timestamp::default(), Position::new(newest));
 
         assert_eq!([1, 3, 4].map(|number| emptied.position_of(&name(number)).get()), [3, newest, 4]);
         assert_eq!(emptied.by_name.len(), EMPTIED_TOPICS_MAX);
