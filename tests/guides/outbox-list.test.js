@@ -76,6 +76,18 @@ test("a list shows a row that is inserted again while the writer's snapshot stil
   await untilEqual('the new row', () => shown.get('1'), {id: '1', state: 2, version: 1})
 })
 
+test('a list is right if the writer has no search path, and a column has the name of its table', {skip, timeout}, async (t) => {
+  const {postgres, client} = await startShop(t)
+  await postgres.query("alter table orders add orders text default 'text'; insert into orders values (1, 1)")
+  let shown
+  const load = async () => JSON.parse(await postgres.query(query))
+  t.after(watchRows(client, 'orders', {load, onChange: (rows) => (shown = rows)}).unsubscribe)
+  await until('the rows', () => shown)
+
+  await postgres.query("set search_path = ''; insert into public.orders values (2, 2)")
+  await untilEqual('both rows', () => [...shown.values()].map(({id, orders}) => `${id} ${orders}`), ['1 text', '2 text'])
+})
+
 test('lists follow their database to a server with lower or higher transaction ids', {skip, timeout}, async (t) => {
   const shop = await startShop(t)
   let {postgres} = shop
