@@ -69,7 +69,7 @@ export interface Client<Map extends TopicMap = TopicMap> {
     options?: SubscribeOptions,
   ): Subscription
   /**
-   * Returns messages to read with `for await`. A slow consumer slows down the whole stream. If messages expire before
+   * Returns messages to read with `for await`. A slow loop holds up no other subscription. If messages expire before
    * they arrive, the loop throws the error `gap`, unless you pass `onGap` or `ignoreGaps`.
    */
   subscribe<const S extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
