@@ -110,13 +110,13 @@ async fn pub_publishes_exactly_the_lines_before_a_bad_one() {
 
     for (count, (bad_line, code)) in (1..).zip(bad_lines) {
         // A node names the later line first, since it parses a batch before it looks for the topics.
-        let lines = line("a", 1).repeat(399) + bad_line + &line("a", 2).repeat(99) + unknown_field;
+        let lines = line("a", 1).repeat(299) + bad_line + &line("a", 2).repeat(99) + unknown_field;
         fs::write(cluster.path("lines"), lines).expect("written");
-        let expected = ["only 399 messages published", "line 400"];
+        let expected = ["only 299 messages published", "line 300"];
         assert_fails(&cluster, "pub --jsonl --batches --file lines", code, &expected).await;
 
         let stored = output_of(&cluster, &format!("{ALL} --format {{value}}")).await;
-        assert!(stored == "1\n".repeat(399 * count), "{} lines after {bad_line}", stored.lines().count());
+        assert!(stored == "1\n".repeat(299 * count), "{} lines after {bad_line}", stored.lines().count());
     }
 }
 
