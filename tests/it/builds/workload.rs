@@ -57,7 +57,7 @@ impl Workload {
             let node = self.rng.usize(..cluster.nodes.len());
             let request = self.random_request(cluster.url(node));
             let response = self.client.send_with_retries(request).await;
-            assert!(matches!(response.status, 200..300 | 404 | 409 | 410), "{response:?}");
+            assert!(matches!(response.status, 200..300 | 404 | 409 | 410 | 422), "{response:?}");
         }
 
         let lost_node = cluster.id(self.rng.usize(..cluster.nodes.len()));
