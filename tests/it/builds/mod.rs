@@ -97,6 +97,8 @@ async fn start(receiver: &Receiver) -> Cluster {
     }
 
     cluster.wait_for_voters(3).await;
+    // A new cluster writes this command by itself only if its limits haven't raised the format first.
+    cluster.nodes[WITNESS].admin(&["upgrade-format"]).await;
     cluster.client.ensure_topic_with_retention(cluster.url(WITNESS), FILLER, 5).await;
     cluster
 }
