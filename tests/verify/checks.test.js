@@ -354,8 +354,8 @@ test('the setup of the linters installs nothing else, and no system package', (t
 })
 
 test("the setup for CI includes the linters, Debian's packages and the packages of its suites", (t) => {
-  const folders = ['clients/ts/tests/framework', 'clients/ts/tests/runtimes', 'examples/chat', 'tests/browser', 'tests/openapi']
-  const inBothLanguages = ['tests/guides', 'tests/mercure']
+  const folders = ['clients/ts/tests/framework', 'clients/ts/tests/runtimes', 'examples/chat', 'tests/browser']
+  const inBothLanguages = ['tests/guides']
   const packages = [...folders, ...inBothLanguages, ...inBothLanguages].map((folder) => `the packages of ${folder}`)
 
   const {skips} = attemptsOfSetup(t, [], {CORE_ONLY: '1'})

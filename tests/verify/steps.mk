@@ -4,9 +4,9 @@
 QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python check-go
 CHECKS := $(QUICK_CHECKS) check-lints
 CORE_TESTS := test-it release-build test-client old-build old-clients test-python test-browser test-guides test-durability \
-	test-upgrade test-builds test-go test-mercure test-crashes test-leaks test-openapi test-unit test-h2spec
+	test-upgrade test-builds test-go test-crashes test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
-TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-engines test-containers test-bench test-packages test-doc test-checks
+TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-mercure test-leaks test-openapi test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) check-docs build $(TESTS) test-chaos test-balance
 .PHONY: linters $(STEPS)
 
