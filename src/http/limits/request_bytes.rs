@@ -5,8 +5,8 @@ use axum::http::{Request, Version};
 const HTTP1_TASK_BYTES: usize = 4 * 1024;
 
 /// The task of an HTTP/2 request, the state that `h2` has for it, and its handler or a short response. A request that
-/// waits for room for a page of history takes 8.8 KiB.
-pub(in crate::http) const HTTP2_TASK_BYTES: usize = 9 * 1024;
+/// waits for room for a page of history takes 8.8 KiB, or 10.3 KiB on a node with `--auth-url`.
+pub(in crate::http) const HTTP2_TASK_BYTES: usize = 11 * 1024;
 
 const HEADER_ENTRY_BYTES: usize = 100;
 

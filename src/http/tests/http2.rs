@@ -150,13 +150,13 @@ async fn unread_responses_beyond_the_pool_are_refused_and_other_clients_are_serv
 
     let (held, refused): (Vec<_>, Vec<_>) =
         leave_unread(&server, "/topics/missing", 256).await.into_iter().partition(Result::is_ok);
-    assert!((80..115).contains(&held.len()), "{}", held.len());
+    assert!((65..95).contains(&held.len()), "{}", held.len());
     assert!(refused.iter().all(|one| one.as_ref().is_err_and(|error| error.reason() == Some(Reason::REFUSED_STREAM))));
     server.wait_for_metric(&format!("{REFUSALS} {}", refused.len())).await;
 
     // A new connection has its allowance, and permitted requests don't keep it.
     let served = leave_unread(&server, "/sse?check=buffering", 50).await.into_iter().filter(Result::is_ok).count();
-    assert!((10..15).contains(&served), "{served}");
+    assert!((8..13).contains(&served), "{served}");
     let mut new = Client::connect(&server).await;
     let mut streams = Vec::new();
     for _ in 0..50 {

@@ -35,7 +35,7 @@ use self::unread::Unread;
 pub(crate) use self::unread::{ReservationLost, ResponseRoom};
 use super::Limits;
 
-/// What a connection may hold however full the pool is: 10 small requests, or one with the largest head. The rest
+/// What a connection may hold however full the pool is: 8 small requests, or one with the largest head. The rest
 /// of the 300 KiB by which the manual sizes a connection is for buffers and the tables of `h2`, which a flood fills to about 200 KiB.
 const ALLOWANCE_BYTES: usize = 96 * 1024;
 
