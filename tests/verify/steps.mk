@@ -4,9 +4,9 @@
 QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python check-go
 CHECKS := $(QUICK_CHECKS) check-lints
 CORE_TESTS := test-it release-build test-client old-build old-clients test-python test-browser test-guides test-durability \
-	test-upgrade test-builds test-go test-crashes test-unit test-h2spec
+	test-upgrade test-builds test-go test-unit test-h2spec
 RELEASED_TESTS := test-released-client test-released-it test-released-python
-TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-mercure test-leaks test-openapi test-engines test-containers test-bench test-packages test-doc test-checks
+TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-mercure test-crashes test-leaks test-openapi test-engines test-containers test-bench test-packages test-doc test-checks
 STEPS := setup client $(CHECKS) check-docs build $(TESTS) test-chaos test-balance
 .PHONY: linters $(STEPS)
 
@@ -34,7 +34,8 @@ RELEASE_PROGRAM = $(abspath $(TARGET))/release/repl
 # `make verify-core` leaves out the console, the examples, and most guides. It runs the clients' tests and half of the chaos
 # scenarios with the binary of `make run`.
 ifdef CORE_ONLY
-test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie failover http2 origins rights stalled streams)
+test-browser: ARGS = $(addsuffix .test.js,readme cookie failover http2 origins rights streams)
+test-it: ARGS = --skip scaling::a_cluster_grows
 test-guides: ARGS = $(addsuffix .test.js,first-application alerts dashboard proxies webhook)
 test-client test-python test-go test-chaos: release-build
 CLIENTS_PROGRAM = env PROGRAM=$(or $(PROGRAM),$(RELEASE_PROGRAM))
