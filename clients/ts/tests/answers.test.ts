@@ -270,7 +270,7 @@ describe('pipe', () => {
   test('rejects an unknown option, and a value that JSON would empty', async () => {
     const client = await connect()
     await expect(pipe(client, 'answer', Readable.from([]), {linger: 1} as object)).rejects.toThrow('lingerMs')
-    await expect(response(client, 'answer', {afterId: ''} as object)).rejects.toThrow('`after`')
+    await expect(response(client, 'answer', {afterId: ''} as object)).rejects.toThrow('no option `afterId`')
     await expect(pipe(client, 'answer', Readable.from(['a', new Map([[1, 2]])]))).rejects.toThrow('Map')
     expect(await stored(client)).toMatchObject([{value: 'a'}, {headers: {'repl.end': 'failed'}}])
   })
