@@ -417,6 +417,7 @@ async fn a_topic_change_or_deletion_of_unknown_outcome_is_not_retried() {
     for response in [changed.expect(504), deleted.expect(504)] {
         assert_eq!(response.json()["outcome"], "unknown");
     }
+    client.wait_for_new_leader(&follower, cluster.id(leader)).await;
     cluster.nodes[leader].signal(Signal::CONT);
 
     // The next leader never got the requests, and the old one couldn't commit them.
