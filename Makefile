@@ -163,7 +163,7 @@ scaling: ## Grow a cluster from 3 nodes to 30 and back under load, and show what
 		$(if $(PROGRAM),$(SELECTED_TEST),$(RELEASE_TEST)) --test it -- --include-ignored --nocapture scaling::a_cluster_grows
 
 upgrade: export REPL_CHAOS_SEED = $(SEED)
-upgrade: test-upgrade ## Upgrade a cluster from the last release under load, roll it back, and check every guarantee
+upgrade: test-upgrade ## Under load, roll back an upgrade from the last release, then complete one, and check every guarantee
 
 simulate: ## Simulate a cluster under faults with 100 seeds, 60 seconds each
 	REPL_SIMULATION_SEEDS=$${REPL_SIMULATION_SEEDS:-100} REPL_SIMULATION_SECONDS=60 $(SELECTED_TEST) --lib -- --include-ignored simulated_clusters

@@ -8,7 +8,7 @@ import {statusIcon} from './health.js'
 import {table} from './table.js'
 import {isUp, nodeLabel, topologyDiagram} from './topology.js'
 
-/** Nodes exchange their applied offsets once a second. Messages published within this time don't count as lag. */
+/** Nodes exchange their counts of applied messages once a second. Messages published within this time don't count as lag. */
 const STATUS_DELAY_SECONDS = 2
 
 const MESSAGES = {metric: 'messages', name: 'Messages', colour: 'accent'}

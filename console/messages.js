@@ -78,12 +78,15 @@ export function messagesPanel(name, copy) {
     draw()
   }
 
-  /** @param {object} cluster @param {object | Error} [topic] Not older than `cluster`. Missing if it doesn't exist. */
-  function update(cluster, topic) {
+  /**
+   * @param {object} cluster @param {number} position Of the cluster's newest message.
+   * @param {object | Error} [topic] Not older than `position`. Missing if it doesn't exist.
+   */
+  function update(cluster, position, topic) {
     isWritable = cluster.health.writable
     if (!(topic instanceof Error)) {
       const isRetentionChanged = JSON.stringify(topic?.retention) !== JSON.stringify(known?.topic?.retention)
-      known = {topic, position: cluster.nodes.find(({id}) => id === cluster.node)?.applied ?? 0}
+      known = {topic, position}
       if (isRetentionChanged) dropDeleted(() => false)
     }
     draw()

@@ -81,7 +81,7 @@ export function topicView(name) {
       ...tabs({Messages: h('div', {class: 'columns'}, messages.element, publish.element), Settings: settings, Members: members.element}, refreshSection),
     ],
     close: messages.close,
-    async update({cluster, topics, topicCount, timeMs}) {
+    async update({cluster, position, topics, topicCount, timeMs}) {
       let newest = topics.find((each) => each.name === name)
       const ownStreams = newest?.subscribers
       // A status sample contains only some of the topics, and may be older than this one.
@@ -94,7 +94,7 @@ export function topicView(name) {
       }
       const error = newest instanceof Error && newest
       setChildren(feedback, error && error.message)
-      messages.update(cluster, newest)
+      messages.update(cluster, position, newest)
 
       if (newest && !error) {
         rateTile.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in total`)

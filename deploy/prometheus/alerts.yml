@@ -248,16 +248,6 @@ groups:
             rows of the outbox wait: `repl check` says why
           runbook: docs/reference/operations.md#the-outbox-fails
 
-      # A wait ends after 30 seconds, so this has no `for`.
-      - alert: ReplOutboxHeld
-        expr: max by (cluster, namespace, job) (max_over_time(repl_health_finding{code="outbox_held"}[5m]))
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            {{ with $labels.cluster }}{{ . }}/{{ end }}{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}:
-            rows of the outbox have waited for the webhook: its receiver is too slow, or down
-          runbook: docs/reference/operations.md#the-outbox-waits-for-the-webhook
-
       - alert: ReplOutboxRowsRefused
         expr: max by (cluster, namespace, job) (repl_health_finding{code="outbox_rows_refused"})
         for: 1m

@@ -15,6 +15,9 @@ pub(crate) struct Sample {
     /// Time since the node started serving.
     pub(crate) time_ms: u64,
     pub(crate) cluster: ClusterBody,
+    /// The position of the newest message, from before `topics` were read.
+    #[serde(skip_deserializing)]
+    pub(crate) position: u64,
     pub(crate) topics: Vec<TopicBody>,
     pub(crate) topic_count: usize,
     /// The time by this node's clock, in milliseconds since 1970.

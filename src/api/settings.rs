@@ -53,8 +53,8 @@ pub(crate) struct RetentionBody {
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_bytes: Option<u64>,
-    /// The maximum age of a message, in seconds. In a request that sets a longer `expireAfterSeconds`, the default is
-    /// that time, unless the topic or its policy has an age.
+    /// The maximum age of a message, in seconds. Unless a request or a policy has set it, it is the longer of the node's
+    /// default and `expireAfterSeconds`. Removing the expiry doesn't change it.
     #[schema(format = "uint64", minimum = 1)]
     #[serde(default, deserialize_with = "max_age", skip_serializing_if = "Option::is_none")]
     pub(crate) max_age_seconds: Option<u64>,

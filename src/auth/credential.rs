@@ -132,12 +132,19 @@ impl Credential {
     /// The scope of the holder's idempotency keys in an inbox. Each user has their own scope. A backend's workers share
     /// one regardless of their subjects, because one worker may retry what another has sent.
     pub(crate) fn key_scope(&self, inbox: &TopicName) -> KeyScope {
-        let is_general = |right: &Pattern| right.matches(inbox) && right.literal_prefix().is_empty();
+        self.subject_key_scope(inbox)
+            .unwrap_or_else(|| KeyScope::of_rights(self.explicit_publish_rights().map(Pattern::as_str)))
+    }
+
+    /// The scope of the holder's idempotency keys in a topic that doesn't record senders. Only a user has one.
+    pub(crate) fn user_key_scope(&self, topic: &TopicName) -> Option<KeyScope> {
+        if self.is_backend { None } else { self.subject_key_scope(topic) }
+    }
+
+    fn subject_key_scope(&self, topic: &TopicName) -> Option<KeyScope> {
+        let is_general = |right: &Pattern| right.matches(topic) && right.literal_prefix().is_empty();
         let is_backend = self.is_service || self.explicit_publish_rights().any(is_general);
-        match self.identity.subject.as_deref() {
-            Some(subject) if !is_backend => KeyScope::of_subject(subject),
-            _ => KeyScope::of_rights(self.explicit_publish_rights().map(Pattern::as_str)),
-        }
+        self.identity.subject.as_deref().filter(|_| !is_backend).map(KeyScope::of_subject)
     }
 
     fn explicit_publish_rights(&self) -> impl Iterator<Item = &Pattern> {

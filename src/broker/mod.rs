@@ -23,6 +23,7 @@
 //! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
 //! | `write_group` | writes for the subscribers of a popular topic that have caught up, without waking their tasks |
 //! | `chunk` | frames in the form in which connections write them |
+//! | `tap` | output: messages that are not encoded, for the webhook |
 //! | `flush_timer` | a background task: ends cycles that time out, keeps memory within its budget |
 //!
 //! The broker does *not* store history. It keeps only what a subscriber may be about to take; one that falls behind is
@@ -55,6 +56,7 @@ mod stats;
 mod subscriber_set;
 mod subscription;
 mod subscription_index;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod topic_log;
@@ -77,6 +79,7 @@ pub(crate) use producer::Producer;
 pub(crate) use stats::BrokerStats;
 pub(crate) use stats::DeliveryCounts;
 pub(crate) use subscription::{Delivery, Subscription};
+pub(crate) use tap::{Tap, Tapped};
 #[cfg(test)]
 pub(crate) use write_group::SUBSCRIBERS_MIN;
 pub(crate) use write_group::Sink;
@@ -84,6 +87,7 @@ pub(crate) use write_group::Sink;
 use self::flush_timer::FlushTimerJob;
 use self::registry::Registry;
 use self::stats::Counters;
+use self::tap::TapSlot;
 use crate::domain::{Epoch, Position, Selection, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::mercure::StreamFilter;
@@ -132,6 +136,7 @@ pub(crate) struct Broker {
 struct Inner {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
+    tap: TapSlot,
     /// Sends work to the background task. All other senders are weak, so the task ends when this one is dropped.
     jobs: mpsc::UnboundedSender<FlushTimerJob>,
 }
@@ -175,7 +180,7 @@ impl Broker {
 
         let registry = Arc::new(Registry::new(&shared));
         let timer = FlushTimer::new(Arc::clone(&shared), Arc::clone(&registry), receiver);
-        let inner = Arc::new(Inner { shared, registry, jobs });
+        let inner = Arc::new(Inner { shared, registry, tap: TapSlot::default(), jobs });
         (Self { inner: Arc::clone(&inner) }, Producer::new(inner), timer)
     }
 

@@ -82,6 +82,7 @@ impl Producer {
             self.append(same_frame);
         }
         self.advance_position(position);
+        self.inner.tap.collect(events, position);
 
         for PendingAppend { log, .. } in appends {
             // Flush the new events to the subscribers. A topic log occurs once per event in this loop, but flushing
@@ -111,6 +112,7 @@ impl Producer {
         }
 
         self.advance_position(position);
+        self.inner.tap.reset(position);
         self.wake(wakers);
     }
 

@@ -53,7 +53,7 @@ pub(super) mod tests {
             })
         };
         let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
-        let format = json!({ "version": 11, "oldestRelease": "0.4.0" });
+        let format = json!({ "version": 12, "oldestRelease": "0.11.0" });
         let cluster =
             json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "format": format, "nodes": nodes });
         let cluster = from_value(cluster).expect("a cluster");

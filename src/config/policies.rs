@@ -62,13 +62,6 @@ impl Value for DeclaredPolicies {
 }
 
 impl Config {
-    /// The declared policies, each with the maximum age that its expiry implies.
-    pub(crate) fn declared_policies(&self) -> DeclaredPolicies {
-        let mut policies = self.policies.clone();
-        policies.values_mut().for_each(|policy| policy.settings.add_implied_max_age(self.retention()));
-        policies
-    }
-
     /// Returns the warnings about the declared policies, like those in the `warning` field of the API.
     pub(super) fn policy_warnings(&self) -> impl Iterator<Item = String> {
         self.policies.iter().flat_map(|(pattern, TopicPolicy { settings, .. })| {

@@ -598,15 +598,7 @@ fn the_service_refuses_settings_that_name_another_data_directory() {
 }
 
 #[test]
-fn a_declared_expiry_implies_a_maximum_age_and_an_age_of_zero_is_refused() {
-    let age = |policy: &str| {
-        let config = try_load(&format!("[policies.room]\n{policy}"), "")?;
-        Ok::<_, String>(
-            config.declared_policies().into_values().next().expect("a policy").settings.retention.max_age_seconds,
-        )
-    };
-    assert_eq!(age("expire-after = '2d'"), Ok(Some(172_800)));
-    assert_eq!(age("expire-after = '1h'"), Ok(None));
-    assert_eq!(age("expire-after = '2d'\nmax-age = '5s'"), Ok(Some(5)));
-    assert!(age("max-age = '0s'").is_err_and(|error| error.contains("max-messages = 0")));
+fn a_declared_age_of_zero_is_refused() {
+    let error = try_load("[policies.room]\nmax-age = '0s'", "").expect_err("it would delete every message");
+    assert!(error.contains("max-messages = 0"), "{error}");
 }

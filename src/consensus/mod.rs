@@ -61,7 +61,7 @@ use uuid::Uuid;
 pub(crate) use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
 pub(crate) use self::codec::decode_commands;
-pub(crate) use self::disk::backup_origin::BackupOrigin;
+pub(crate) use self::disk::backup_origin::{BackupLabel, BackupOrigin};
 pub(crate) use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};
 use self::disk::exports::{SnapshotExports, Verification};
@@ -447,19 +447,22 @@ impl Consensus {
     }
 
     /// Exports everything that this node has applied. It needs disk space only for a checkpoint.
-    pub(crate) async fn export(&self) -> Result<VirtualExport, SnapshotError> {
+    pub(crate) async fn export(&self, label: BackupLabel) -> Result<VirtualExport, SnapshotError> {
         let replica = &self.inner.replica;
         if !self.checkpoint(replica.read_state(|state| state.applied)).await {
             let why = "the newest messages can't be saved first: the disk is full or stalled";
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
 
-        Ok(disk::exports::export(replica, Some(self.cluster()), Verification::UpFront).await?.1)
+        Ok(disk::exports::export(replica, Some(label), Verification::UpFront).await?.1)
     }
 
     /// Exports the intact data after [`Self::export`] has found damage, and lists what was left out.
-    pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<OmittedRecords>), SnapshotError> {
-        Ok(disk::exports::export_intact(&self.inner.replica, self.cluster()).await?)
+    pub(crate) async fn export_intact(
+        &self,
+        label: BackupLabel,
+    ) -> Result<(VirtualExport, Vec<OmittedRecords>), SnapshotError> {
+        Ok(disk::exports::export_intact(&self.inner.replica, label).await?)
     }
 
     /// Takes a checkpoint unless the store already includes the applied entry `min_id`. The checkpoint goes through

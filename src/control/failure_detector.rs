@@ -13,7 +13,7 @@ use super::capacity::DiskReading;
 use super::report::{HealthReport, Status};
 use super::timing::{DOWN_AFTER, PAUSED_AFTER, POLL_INTERVAL, SUSPECT_AFTER};
 use super::{ClusterState, Member, NodeState};
-use crate::domain::{NodeId, Position};
+use crate::domain::NodeId;
 use crate::health::{DownReason, StartPhase};
 
 /// A node counts as leaderless after this long without contact with a leader. An ordinary election takes less time.
@@ -46,9 +46,9 @@ pub(crate) struct FailureDetector {
 pub(crate) struct Reply {
     pub(crate) status: Arc<Status>,
     pub(crate) report: Option<Arc<HealthReport>>,
-    /// The newest position in the cluster at the time of the poll. Lag is measured against this position, so that it
+    /// The number of messages in the cluster at the time of the poll. Lag is measured against this number, so that it
     /// doesn't grow as the reply ages.
-    pub(crate) newest: Position,
+    pub(crate) cluster_messages: u64,
     /// How much this node's log had written at the time of the poll.
     pub(crate) written_bytes: u64,
 }
@@ -164,9 +164,9 @@ impl FailureDetector {
         member.status.is_none() || is_stalled_leader
     }
 
-    /// The newest position that another node has reported.
-    pub(crate) fn newest_position(&self) -> Position {
-        self.peers.values().filter_map(|peer| Some(peer.reply.as_ref()?.status.position)).max().unwrap_or_default()
+    /// The highest number of messages that another node has reported.
+    pub(crate) fn most_messages(&self) -> u64 {
+        self.peers.values().filter_map(|peer| Some(peer.reply.as_ref()?.status.messages)).max().unwrap_or_default()
     }
 
     /// Adds the detector's observations to a cluster state. Problems are reported after a delay, but cleared
@@ -225,10 +225,10 @@ impl Peer {
         };
         member.down_reason = if member.responds() { None } else { Some(self.down_reason(member.silence)) };
 
-        let Some(Reply { status, report, newest, written_bytes }) = &self.reply else { return };
+        let Some(Reply { status, report, cluster_messages, written_bytes }) = &self.reply else { return };
         member.status = Some(Arc::clone(status));
         member.report.clone_from(report);
-        member.lag = newest.get().saturating_sub(status.position.get());
+        member.lag = cluster_messages.saturating_sub(status.messages);
 
         let counters = report.as_ref().and_then(|report| report.counters.as_ref());
         member.streams = counters.map_or(status.connections, |counters| counters.streams);
@@ -250,8 +250,8 @@ impl Peer {
 
 /// Whether the last known leader has reported messages that this node hasn't applied.
 fn lags_behind_leader(cluster: &ClusterState) -> bool {
-    let position = |node: NodeId| Some(cluster.member(node)?.status.as_ref()?.position);
-    cluster.local.raft.leader.and_then(position) > position(cluster.node)
+    let messages = |node: NodeId| Some(cluster.member(node)?.status.as_ref()?.messages);
+    cluster.local.raft.leader.and_then(messages) > messages(cluster.node)
 }
 
 #[cfg(test)]
@@ -281,7 +281,7 @@ mod tests {
             let status = Arc::new(Status { draining, ..Status::default() });
             detector.record_reply(
                 PEER,
-                Reply { status, report: None, newest: Position::ZERO, written_bytes: 0 },
+                Reply { status, report: None, cluster_messages: 0, written_bytes: 0 },
                 cluster.now,
             );
             Self { detector, heard: Some(cluster.now), cluster, sends }
@@ -343,8 +343,8 @@ mod tests {
         scenario.run(200);
         assert!(serves_streams(&scenario.cluster).is_ok(), "the cluster is only idle");
 
-        let status = Arc::new(Status { position: Position::ZERO.next(), ..Status::default() });
-        let reply = Reply { status, report: None, newest: Position::ZERO, written_bytes: 0 };
+        let status = Arc::new(Status { messages: 1, ..Status::default() });
+        let reply = Reply { status, report: None, cluster_messages: 0, written_bytes: 0 };
         scenario.detector.record_reply(PEER, reply, scenario.cluster.now);
         for (tenths, applied, serves) in [(0, 0, true), (149, 0, true), (150, 1, true), (1, 1, false), (0, 2, true)] {
             scenario.cluster.local.applied = applied;

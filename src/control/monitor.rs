@@ -113,8 +113,8 @@ impl Monitor {
     }
 
     fn observations(&self, cluster: &ClusterState, clocks: &ClockOffsets) -> Observations {
-        // A node only counts as lagging if it is behind this position, which was the newest one a few seconds ago.
-        let lag_threshold = self.history.lag_threshold_position();
+        // A node only counts as lagging if it has fewer messages than another node had a few seconds ago.
+        let lag_threshold = self.history.lag_threshold();
         let connection_findings = connection_findings(cluster);
 
         let observe = |member: &Member| {
@@ -122,11 +122,11 @@ impl Monitor {
             // Ephemeral nodes start all the time, and copying the data is a normal part of that.
             let is_starting = member.reports(|report| report.counters.is_none());
             let is_copying = is_ephemeral && is_starting;
-            let is_behind = member.status.as_ref().is_some_and(|status| status.position.get() < lag_threshold);
+            let is_behind = member.status.as_ref().is_some_and(|status| status.messages < lag_threshold);
             let lags = is_behind && member.lag > 0 && !is_copying;
 
             // A new node learns the members from its first snapshot. Until then it reports no leader, even if it hears one.
-            let is_empty = member.status.as_ref().is_some_and(|status| status.position.get() == 0);
+            let is_empty = member.status.as_ref().is_some_and(|status| status.messages == 0);
             let is_new = is_starting && is_empty && !member.is_voter();
 
             let reported = member.report.iter().flat_map(|report| report.findings.clone());

@@ -18,6 +18,9 @@ pub(crate) struct TopicSettings {
     pub(crate) presence_log: Option<TopicName>,
     pub(crate) expiry: Expiry,
     pub(crate) end: Ending,
+    /// The node's default age when the topic was created, as long as no request or policy has set an age. The topic's age
+    /// is then the longer of this and its expiry: users who set only an expiry expect messages to stay until then.
+    pub(crate) default_age_seconds: Option<u64>,
 }
 
 /// New values for some of a topic's settings. `None` keeps the old one.
@@ -31,32 +34,39 @@ pub(crate) struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// The maximum age that this change implies, unless the topic or its policy has one. Users who set only an expiry
-    /// expect messages to stay until then, and not to reach the node's `default` age before.
-    pub(crate) fn implied_max_age(&self, default: Retention) -> Option<u64> {
-        let Some(Expiry::AfterSeconds(expiry)) = self.expiry else { return None };
-        (self.retention.max_age_seconds.is_none() && expiry > default.max_age_seconds).then_some(expiry)
-    }
-
-    /// Adds the [implied maximum age](Self::implied_max_age), if there is one.
-    pub(crate) fn add_implied_max_age(&mut self, default: Retention) {
-        self.retention.max_age_seconds = self.retention.max_age_seconds.or(self.implied_max_age(default));
-    }
-
-    /// This change without its maximum age, if its expiry [implies](Self::implied_max_age) the same one.
-    pub(crate) fn without_implied_max_age(&self, default: Retention) -> Self {
-        let without = Self { retention: RetentionChange { max_age_seconds: None, ..self.retention }, ..self.clone() };
-        if without.implied_max_age(default) == self.retention.max_age_seconds { without } else { self.clone() }
-    }
-
     /// The settings after the change.
     pub(crate) fn applied_to(&self, settings: &TopicSettings) -> TopicSettings {
+        let expiry = self.expiry.unwrap_or(settings.expiry);
+        let default_age_seconds = settings.default_age_seconds.filter(|_| self.retention.max_age_seconds.is_none());
+
+        let mut retention = self.retention.applied_to(settings.retention);
+        // Users remove an expiry in order to keep a topic, so that must not shorten its age.
+        if let (Some(default), Expiry::AfterSeconds(idle)) = (default_age_seconds, expiry) {
+            retention.max_age_seconds = default.max(idle);
+        }
+
         TopicSettings {
-            retention: self.retention.applied_to(settings.retention),
+            retention,
             presence: self.presence.unwrap_or(settings.presence),
             presence_log: self.presence_log.as_ref().unwrap_or(&settings.presence_log).clone(),
-            expiry: self.expiry.unwrap_or(settings.expiry),
+            expiry,
             end: self.end.applied_to(settings.end),
+            default_age_seconds,
+        }
+    }
+
+    /// Whether a topic already has these values, regardless of where its age comes from.
+    pub(crate) fn is_met_by(&self, settings: &TopicSettings) -> bool {
+        TopicSettings { default_age_seconds: settings.default_age_seconds, ..self.applied_to(settings) } == *settings
+    }
+
+    /// Sets the age that a long expiry implies, unless this change has an age. Below data format 12, the state doesn't
+    /// derive that age by itself.
+    pub(crate) fn add_implied_max_age(&mut self, default: Retention) {
+        if let Some(Expiry::AfterSeconds(idle)) = self.expiry
+            && idle > default.max_age_seconds
+        {
+            self.retention.max_age_seconds.get_or_insert(idle);
         }
     }
 }

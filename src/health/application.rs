@@ -31,15 +31,6 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::OutboxFailing, Some(node), text, advice) }
     }
 
-    /// The topic's name goes into the `cause`, which only admins can see.
-    pub(crate) fn outbox_held(node: NodeId, waited: Duration, topic: &TopicName) -> Self {
-        let text = format!("Rows of the outbox have waited {} s for the webhook, which lags behind.", waited.as_secs());
-        let advice = "See `repl webhook status`. Make the receiver faster, or let the topic keep more messages.";
-        let cause =
-            Some(format!("a row of topic {:?} would evict what the webhook has yet to deliver", topic.as_str()));
-        Self { cause, ..Self::new(FindingCode::OutboxHeld, Some(node), text, advice) }
-    }
-
     pub(crate) fn outbox_rows_refused(node: NodeId, count: u64, cause: String) -> Self {
         let text = format!("The outbox has {count} refused {}.", if count == 1 { "row" } else { "rows" });
         let advice = "The column `refused` says why. Set it to null to try again, or delete the row.";
@@ -50,7 +41,7 @@ impl Finding {
     pub(crate) fn webhook_failing(node: NodeId, lag: Duration, cause: Option<String>) -> Self {
         let state = if cause.is_some() { "fails" } else { "is slower than its topics" };
         let text = format!("The webhook {state}, and messages have been waiting for {} s.", lag.as_secs());
-        let advice = "Check your application, and `--webhook-url`. Messages wait in their topics, and in the leader's queue until it is full.";
+        let advice = "Check your application, and `--webhook-url`. Messages wait in their topics, and then in the backlog until it is full.";
         Self { cause, ..Self::new(FindingCode::WebhookFailing, Some(node), text, advice) }
     }
 

@@ -117,8 +117,6 @@ findings! {
         resolved "Node {id} no longer has errors from the auth URL";
     OutboxFailing: "outbox_failing", Warning, "the-outbox-fails",
         resolved "Node {id} no longer has errors from the outbox";
-    OutboxHeld: "outbox_held", Warning, "the-outbox-waits-for-the-webhook",
-        resolved "Node {id} no longer holds rows of the outbox for the webhook";
     OutboxRowsRefused: "outbox_rows_refused", Warning, "outbox-rows-are-rejected",
         resolved "Node {id} no longer reports refused rows in the outbox";
     WebhookFailing: "webhook_failing", Warning, "the-webhook-fails",
@@ -127,6 +125,7 @@ findings! {
     PresenceLogLost: "presence_log_lost", Warning, "a-presence-log-is-missing";
     SettingsDiffer: "settings_differ", Warning, "nodes-have-different-settings";
     AccessSettingsDiffer: "access_settings_differ", Ok, "nodes-have-different-settings";
+    FormatHeldBack: "format_held_back", Ok, "the-data-format-is-held-back";
     PoliciesNotSet: "policies_not_set", Warning, "configured-policies-are-not-applied";
     ClockSkew: "clock_skew", Warning, "clock-skew",
         resolved "The clock of node {id} is right again";

@@ -27,7 +27,7 @@ const CURRENT_INTERVALS: usize = 3;
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Counters {
     pub(crate) uptime_ms: u64,
-    /// The position of the last message applied.
+    /// The number of all messages that the node has applied. The name is that of the metric.
     pub(crate) position: u64,
     /// A histogram of successful publishes: microseconds, and how many took that long.
     pub(crate) publishes: Vec<(u64, u64)>,
@@ -123,8 +123,8 @@ impl LoadHistory {
         self.points.iter().filter(|point| point.at >= since.as_millis()).cloned().collect()
     }
 
-    /// The position of the newest message one [`POINT_INTERVAL`] ago. A node that has not reached it is lagging.
-    pub(crate) fn lag_threshold_position(&self) -> u64 {
+    /// The number of messages one [`POINT_INTERVAL`] ago. A node that has fewer is lagging.
+    pub(crate) fn lag_threshold(&self) -> u64 {
         if self.samples.len() <= SAMPLES_PER_POINT {
             return 0;
         }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_threshold_is_the_newest_message_position_of_five_seconds_ago() {
-        assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).lag_threshold_position()), [0, 20, 100]);
+    fn the_lag_threshold_is_the_number_of_messages_of_five_seconds_ago() {
+        assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).lag_threshold()), [0, 20, 100]);
     }
 }

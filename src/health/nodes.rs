@@ -120,6 +120,17 @@ impl Finding {
         Self::new(FindingCode::RolloutHeld, Some(node), text, &advice)
     }
 
+    /// The notice that these members keep the cluster in an older data format, if there are any.
+    pub(crate) fn format_held_back(format: u8, members: &[NodeId]) -> Option<Self> {
+        let first = members.first()?;
+        let names = members.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
+        let text = format!("The cluster stays in data format {format}, because of {names}.");
+        let advice = format!(
+            "Upgrade or start each of them. If one is lost for good, remove it, as with `repl cluster remove {first}`."
+        );
+        Some(Self::new(FindingCode::FormatHeldBack, None, text, &advice))
+    }
+
     pub(super) fn clock_skew(node: NodeId, offset: ClockOffset) -> Self {
         let text = format!("The clock of node {node} is {offset}.");
         Self::new(FindingCode::ClockSkew, Some(node), text, "Synchronize the clocks of all machines (NTP).")

@@ -134,7 +134,7 @@ catalogue! {
     /// Turn it on: `PATCH /topics/{topic}` with `{"presence": true}`.
     PresenceOff: CONFLICT, "presence-off", "The topic has no presence";
     /// The request uses a feature whose data format hasn't begun in the cluster.
-    /// Upgrade or start the nodes that `nodes` lists. Then run `repl cluster upgrade-format`, and try again.
+    /// Upgrade, start or remove the nodes that `nodes` lists. The cluster then moves to the newest data format by itself.
     NotUpgraded: CONFLICT, "not-upgraded", "Not all nodes run this version";
     /// You tried to remove the cluster's only voter (a node that takes part in leader elections).
     /// Add another node first, then remove this one.
@@ -151,7 +151,7 @@ catalogue! {
     /// You tried to transfer leadership to a learner (a non-voting node), or to promote an `--ephemeral` node.
     /// Promote the learner first (`repl cluster promote`), or choose a voter. An ephemeral node can't be promoted.
     NotVoter: CONFLICT, "not-voter", "The node is not a voter";
-    /// The cursor was issued by another cluster, or before this cluster was restored from a backup or recovered with `repl recover`.
+    /// The cursor is from another cluster, from before a restore or `repl recover`, or from messages that a restored volume has lost.
     /// Discard the cursor, and read the history without it.
     ForeignCursor: GONE, "foreign-cursor", "The cursor is from another cluster, or from before a recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.

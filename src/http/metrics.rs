@@ -204,7 +204,7 @@ impl Metrics {
     pub(crate) fn counters(&self, counts: &NodeMetrics) -> Counters {
         Counters {
             uptime_ms: 0,
-            position: counts.position.get(),
+            position: counts.messages,
             publishes: self.publish_latencies.counts(),
             refused: self.failed_publishes.get(),
             deliveries: counts.broker.delivered_frames,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::stream::LEADER_TIMEOUT;
@@ -19,7 +19,7 @@ use crate::control::ClusterState;
 use crate::control::policies::PolicyRollout;
 use crate::domain::{Pattern, SettingsChange, TopicPolicy};
 use crate::health::Finding;
-use crate::state::Command;
+use crate::state::{Command, Machine};
 
 /// How often the policies are compared with the declared ones while the node's startup waits for them.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -39,7 +39,9 @@ impl DeclaredPolicyWriter {
         // Nodes compare their declared policies by hash. The policies are hashed as encoded commands, because that
         // encoding is stable and doesn't depend on how the configuration spells a policy.
         let mut hash = Sha256::new();
-        for (pattern, policy) in settings.policies.clone() {
+        for (pattern, mut policy) in settings.policies.clone() {
+            // The implied age is part of the hash in every data format, so that all releases agree on it.
+            policy.settings.add_implied_max_age(settings.new_topics.retention);
             hash.update(Command::SetPolicy { pattern, policy }.encode().as_bytes());
         }
 
@@ -62,7 +64,7 @@ impl DeclaredPolicyWriter {
             let cluster = observer.state();
             let may_set = self.rollout.lock().step(&cluster, unset.is_none());
             if may_set && let Some((pattern, policy)) = unset {
-                match Box::pin(self.write_policy(&writer, pattern, policy)).await {
+                match Box::pin(self.write_policy(&writer, pattern, &policy)).await {
                     Ok(()) => continue,
                     Err(error @ (WriteError::Refused(_) | WriteError::NotUpgraded { .. })) => {
                         self.rollout.lock().record_refusal(format!("{:?}: {error}", pattern.as_str()), Instant::now());
@@ -92,8 +94,10 @@ impl DeclaredPolicyWriter {
 
     /// The next declared policy that the state lacks. Policies that name a presence log (a topic that records joins and
     /// leaves) come last, since setting one creates that topic, to which another policy may apply.
-    fn next_unset_policy(&self) -> Option<(&Pattern, &TopicPolicy)> {
-        let declared = self.settings.policies.iter();
+    fn next_unset_policy(&self) -> Option<(&Pattern, TopicPolicy)> {
+        let format = self.consensus.replica().read(Machine::format);
+        let as_stored = |policy: &TopicPolicy| self.settings.new_topics.policy_in_format(policy.clone(), format);
+        let declared = self.settings.policies.iter().map(|(pattern, policy)| (pattern, as_stored(policy)));
         let unset = declared.filter(|(pattern, policy)| !self.has_policy(pattern, policy));
         unset.min_by_key(|(_, policy)| policy.settings.presence_log.is_some())
     }
@@ -131,20 +135,5 @@ impl Node {
     /// What the settings of this node declare for exactly this pattern.
     pub(crate) fn declared_policy(&self, pattern: &Pattern) -> Option<&TopicPolicy> {
         self.inner.settings.policies.get(pattern)
-    }
-
-    /// Delays a write that may create a topic while this node's startup [waits for the declared
-    /// policies](DeclaredPolicyWriter::wait_for_rollout).
-    pub(super) async fn wait_for_declared_policies(&self, deadline: Instant) -> Result<(), WriteError> {
-        if self.inner.settings.policies.is_empty()
-            || self.has_started_serving()
-            || self.inner.declared_policy_writer.next_unset_policy().is_none()
-        {
-            return Ok(());
-        }
-
-        let serves =
-            Box::pin(timeout_at(deadline, self.wait_until_serving())).await.map_err(|_| WriteError::NoLeader)?;
-        if serves { Ok(()) } else { Err(WriteError::Stopping) }
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::Node;
 use crate::consensus::Replica;
 use crate::domain::{Message, Position, TopicName};
-use crate::state::{CodecError, HistoryRange, MessageSource, Page, PageLimit, TopicId, rows};
+use crate::state::{CodecError, HistoryRange, MessageSource, Page, PageLimit, TopicId, View, rows};
 use crate::storage::StoreError;
 use crate::task;
 
@@ -26,6 +26,7 @@ pub(crate) struct HistoryQuery {
     pub(crate) limit: usize,
     /// Whether to return the newest messages first.
     pub(crate) reverse: bool,
+    pub(crate) view: View,
 }
 
 /// A page of a topic's messages.
@@ -86,14 +87,14 @@ impl Node {
     }
 
     fn plan_page(&self, topic: &TopicName, query: HistoryQuery) -> Option<Page> {
-        let HistoryQuery { after, before, limit, reverse } = query;
-        let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
+        let HistoryQuery { after, before, limit, reverse, view } = query;
+        let range = HistoryRange { after: after.unwrap_or_default(), before, reverse, view };
         let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
         self.inner.consensus.replica().read(|machine| machine.history(topic, range, limit))
     }
 }
 
-/// Loads all messages of a page from their `sources`, in the same order. Returns `None` if a message was evicted and
+/// Loads all messages of a page from their `sources`, in the same order. Returns `None` if a message was dropped and
 /// deleted from the store in the meantime. The caller must then plan the page again, since it would have a hole.
 pub(super) async fn load(
     replica: &Replica,
@@ -159,7 +160,12 @@ fn load_blocking(replica: &Replica, sources: Vec<MessageSource>) -> Result<Optio
 
                 match row.remove(&position) {
                     Some(message) => messages.push(Arc::new(message)),
-                    None if replica.read(|machine| machine.loss_reason(&name, position)).is_some() => return Ok(None),
+                    None if replica
+                        .read(|machine| machine.loss_reason(&name, position, View::WithBacklog))
+                        .is_some() =>
+                    {
+                        return Ok(None);
+                    }
                     None => return Err(store.missing_data_error(&format!("message {position} of {name}")).into()),
                 }
             }

@@ -8,17 +8,17 @@
 //! |---|---|
 //! | `startup`, `lifecycle` | from a data directory to a running node; its tasks, and its shutdown |
 //! | `remedy` | what an operator can do about a start that has failed |
-//! | `rollback` | the warning about a data directory that was rolled back |
 //! | `cluster` | forming or joining a cluster, its status and health, repairs, and leaving it |
 //! | `write` | sends writes to the leader |
 //! | `topics`, `history`, `consistent_reads`, `stream` | reads |
+//! | `cursors` | which cursors belong to this cluster's history |
 //! | `pacing` | charges long searches to their clients |
 //! | `overload` | admits new clients as far as the CPU allows, and sheds the others |
 //! | `housekeeping` | the leader's commands that expire messages, and set and enforce limits |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online, and when they leave |
 //! | `users` | a user's recent events, collected from all nodes |
-//! | `webhook`, `read_ahead` | how far the webhook has delivered; what it delivers before a planned leader change |
+//! | `webhook` | which messages the webhook gets next, and how far it has delivered |
 //! | `creation_locks` | which missing topics are being created |
 //! | `growth` | which users and topics have added the most |
 //! | `policies`, `policy_drift` | topic policies, and the topics that don't follow them |
@@ -34,6 +34,7 @@
 mod cluster;
 mod consistent_reads;
 mod creation_locks;
+mod cursors;
 mod declared;
 mod growth;
 mod handovers;
@@ -48,10 +49,8 @@ mod policies;
 mod policy_drift;
 mod presence;
 mod protection;
-mod read_ahead;
 pub(crate) mod remedy;
 mod revocations;
-mod rollback;
 mod settings;
 mod startup;
 pub(crate) mod stream;
@@ -98,7 +97,6 @@ use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;
 pub(crate) use self::presence::{PresenceTargets, PresenceUser};
 pub(crate) use self::protection::Protection;
-pub(crate) use self::read_ahead::BufferedOutboxRows;
 pub(crate) use self::settings::{Connections, NodeSettings, TopicDefaults};
 pub use self::startup::NodeError;
 use self::stream::{FrameCache, StreamRegistry};
@@ -106,7 +104,7 @@ pub(crate) use self::stream::{HubStreamRequest, NotServing, Start, Stream, Strea
 pub(crate) use self::topics::SubscriberCount;
 pub(crate) use self::users::UserReports;
 use self::webhook::WebhookState;
-pub(crate) use self::webhook::{StuckDelivery, WebhookLoss, WebhookStatus};
+pub(crate) use self::webhook::{FeedPage, LostMessages, StuckDelivery, WebhookFeed, WebhookLoss, WebhookStatus};
 use self::write::Writer;
 pub(crate) use self::write::batches::{BatchError, OutboxPublishError};
 pub(crate) use self::write::{Created, Stored, WriteError};
@@ -126,7 +124,7 @@ use crate::control::comparison::Comparison;
 use crate::control::readiness::Rollout;
 pub(crate) use crate::control::readiness::{NotReady, ProbeFailure};
 use crate::diagnosis::{RefusedPublishes, UserHistory};
-use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
+use crate::domain::{ClockOffset, Cursor, Epoch, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, LogMetrics};
@@ -155,7 +153,6 @@ struct Inner {
     refused_publishes: parking_lot::Mutex<RefusedPublishes>,
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
-    rollback_warning: rollback::RollbackWarning,
     replay_memory_budget: stream::ReplayMemoryBudget,
     observer: Arc<Observer>,
     formats: Arc<Formats>,
@@ -176,7 +173,6 @@ struct Inner {
     /// Notified whenever this node has replicated presence changes.
     presence_changes_replicated: watch::Sender<()>,
     webhook: WebhookState,
-    buffered_outbox_rows: Mutex<BufferedOutboxRows>,
     mercure_index: Mutex<HubIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
@@ -207,8 +203,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) is_leader: bool,
     /// Whether this node is in contact with a leader.
     pub(crate) hears_leader: bool,
-    /// The position of the last message applied.
-    pub(crate) position: Position,
+    /// The number of all messages that this node has applied.
+    pub(crate) messages: u64,
     pub(crate) topics: usize,
     /// Members of all topics with presence.
     pub(crate) members: usize,
@@ -297,7 +293,7 @@ impl Node {
             leadership: consensus.leadership(),
             is_leader: consensus.is_leader(),
             hears_leader: consensus.has_leader_contact(),
-            position: machine.position(),
+            messages: machine.message_count(),
             topics: machine.topic_count(),
             members: machine.member_count(),
             clock_offset,

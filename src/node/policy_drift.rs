@@ -27,11 +27,8 @@ pub(super) async fn warn_if_topics_differ(
     let overrides = |other: &Pattern| other.intersection(pattern).is_some() && other.cmp_specificity(pattern).is_lt();
     let more_specific: Vec<Pattern> = stored.chain(settings.policies.keys().cloned()).filter(overrides).collect();
 
-    // The advised expiry implies this age too, but spares a topic that has its own.
-    let change = policy.settings.without_implied_max_age(settings.new_topics.retention);
-
-    let topic = first_differing_topic(consensus, pattern, &more_specific, &change).await?;
-    let options = cli_options_for(&change);
+    let topic = first_differing_topic(consensus, pattern, &more_specific, &policy.settings).await?;
+    let options = cli_options_for(&policy.settings);
     let advice = match more_specific.first() {
         None => format!("To update them, run `repl topic set --match {} {options}`.", shell_quoted(pattern.as_str())),
         Some(other) => format!(
@@ -58,7 +55,7 @@ async fn first_differing_topic(
         consensus.replica().read(|machine| {
             search.step(machine, |name| {
                 let settings = machine.topic_info(name).map(|topic| topic.settings);
-                let differs = settings.is_some_and(|settings| change.applied_to(&settings) != settings);
+                let differs = settings.is_some_and(|settings| !change.is_met_by(&settings));
                 if differs && !more_specific.iter().any(|other| other.matches(name)) {
                     found = Some(name.clone());
                     return ControlFlow::Break(());

@@ -18,7 +18,7 @@ use crate::diagnosis::{
 use crate::domain::{Cursor, Epoch, NodeId, Pattern, Position, Timestamp, TopicName, UserId};
 use crate::health::FindingCode;
 use crate::mercure::event_id;
-use crate::state::{Machine, Missed, Search};
+use crate::state::{Machine, Missed, Search, View};
 use crate::{platform, task};
 
 /// The maximum number of a user's open streams that a node reports.
@@ -78,14 +78,13 @@ impl Node {
 
     pub(crate) async fn local_user_report(&self, AskUser { user, topic }: &AskUser) -> UserReply {
         let now = Instant::now();
-        let position = self.inner.broker.position();
         let tracked = self.inner.streams.of_user(user, 0);
         let mut streams: Vec<StreamSummary> = Vec::new();
         let mut open = Vec::new();
         for (id, stream) in tracked.iter().take(REPORTED_STREAMS_MAX) {
             let has_topic = topic.as_ref().is_some_and(|topic| stream.metadata.selection.contains(topic));
             open.push(OpenCoverage { coverage: stream.coverage(*id), has_topic, is_stalled: stream.is_stalled() });
-            streams.push(stream.view(*id, position, now).into());
+            streams.push(stream.view(*id, |position| self.messages_after(position), now).into());
         }
 
         // Read the history after the open streams, so that a stream that ends in between isn't missed.
@@ -130,8 +129,8 @@ impl Node {
     }
 
     async fn look_up_id(&self, id: &str, topic: Option<&TopicName>) -> Lookup {
-        let assigned = Position::ZERO.next()..=self.cursor().position;
-        let Some(position) = event_id::parse(id, self.epoch()).filter(|position| assigned.contains(position)) else {
+        let is_assigned = |position: &Position| *position > Position::ZERO && self.has_passed(*position);
+        let Some(position) = event_id::parse(id, self.epoch()).filter(is_assigned) else {
             return Lookup::NoSuchMessage;
         };
 
@@ -192,7 +191,7 @@ fn look_up_newest_message(machine: &Machine, topic: &TopicName, epoch: Epoch) ->
     let last_of = |topic: &TopicName| {
         machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
     };
-    match (last_of(topic), machine.loss_reason(topic, Position::ZERO)) {
+    match (last_of(topic), machine.loss_reason(topic, Position::ZERO, View::Retained)) {
         (Some(position), _) => {
             (look_up_in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))), position)
         }
@@ -206,7 +205,7 @@ fn look_up_newest_message(machine: &Machine, topic: &TopicName, epoch: Epoch) ->
 
 fn look_up_in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
     let time = machine.published_at(topic, position);
-    let loss = machine.loss_reason(topic, position);
+    let loss = machine.loss_reason(topic, position, View::Retained);
     let not_before = match (time, loss) {
         (Some(time), _) => time,
         (None, Some(Missed::Evicted { .. })) => {

@@ -18,18 +18,12 @@
 //! - A row that can't be published delays no other row. However, a row that would end the same topic is refused too.
 //! - No transaction of the application waits long or fails because of the broker.
 //! - Nothing here affects readiness, and no error quotes the URL.
-//! - Reading pauses for a limited time if the next row would evict a message that the webhook hasn't delivered. If the
-//!   topic retains enough to fill a webhook request, the outbox waits for the receiver's acknowledgement. Otherwise it
-//!   waits only until the message is in the webhook's buffer, as it also does while the receiver is down, or once a
-//!   burst has waited 30 s. A full buffer adds up to 30 s. Only the time that the outbox is paused counts towards these
-//!   limits.
-//! - A row that its topic has already evicted may exist only in that buffer, so the leader delivers such rows before a
-//!   planned leader change (`node::read_ahead`).
+//! - A row waits for the webhook for at most 30 s, and not at all while the receiver is down.
 //!
 //! | file | content |
 //! |---|---|
 //! | `relay` | the leader's loop |
-//! | `hold` | backpressure from the webhook |
+//! | `backpressure` | when rows wait for the webhook |
 //! | `reader`, `floor` | finding the next rows with little work |
 //! | `schema`, `table` | the tables, and the statements |
 //! | `owner` | which cluster reads the table |
@@ -38,9 +32,9 @@
 //! | `connection` | a connection, with timeouts |
 //! | `target` | the URL, and when to use TLS |
 
+mod backpressure;
 mod connection;
 mod floor;
-mod hold;
 mod owner;
 mod reader;
 mod refusals;
@@ -55,17 +49,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::schema::{Roles, change_of_owner, schema};
 use self::target::{Target, TargetError};
 use crate::config::TableName;
-use crate::domain::{Pattern, Selection, TopicName};
+use crate::domain::{Pattern, Selection};
 use crate::node::{Node, WriteError};
 use crate::text::Input;
-use crate::webhook::Reading;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -166,17 +158,6 @@ pub(crate) struct LeaderStatus {
     /// The error of the last attempt to publish rows, or a warning that row-level security may hide rows.
     pub(crate) failure: Option<String>,
     pub(crate) refused_rows: Option<RefusedRows>,
-    pub(crate) held: Option<WebhookWait>,
-}
-
-/// A wait for the webhook that has lasted long enough to be reported.
-#[derive(Clone, Debug)]
-pub(crate) struct WebhookWait {
-    /// The topic of the first waiting row.
-    pub(crate) topic: TopicName,
-    pub(crate) waited: Duration,
-    /// The last time that a row had to wait.
-    pub(crate) at: Instant,
 }
 
 /// The refused rows in the table.
@@ -194,8 +175,8 @@ pub(crate) struct Outbox(Arc<Mutex<Status>>);
 
 impl Outbox {
     /// Publishes rows whenever this node is the leader. Never completes, and is safe to cancel.
-    pub(crate) async fn run(self, node: Node, options: Options, webhook: watch::Receiver<Reading>) {
-        Box::pin(relay::Relay::run(self, node, options, webhook)).await;
+    pub(crate) async fn run(self, node: Node, options: Options) {
+        Box::pin(relay::Relay::run(self, node, options)).await;
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -4,21 +4,19 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info};
 
-use super::hold::WebhookBackpressure;
+use super::backpressure::WebhookBackpressure;
 use super::reader::Reader;
 use super::row::Reason;
 use super::table::{BATCH_ROWS_MAX, Table, Waiting};
-use super::{LeaderStatus, Options, Outbox, OutboxError, WebhookWait};
+use super::{LeaderStatus, Options, Outbox, OutboxError};
 use crate::backoff::Backoff;
 use crate::node::{NoRoom, Node, OutboxPublishError};
 use crate::state::{OutboxBatch, OutboxRow};
 use crate::task;
 use crate::text::with_causes;
-use crate::webhook::Reading;
 
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: Duration::from_secs(5) };
 
@@ -30,13 +28,13 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) async fn run(outbox: Outbox, node: Node, options: Options, reading: watch::Receiver<Reading>) {
+    pub(super) async fn run(outbox: Outbox, node: Node, options: Options) {
         // Waiting rows may depend on the declared policies, so don't publish them before the node serves.
         node.wait_until_serving().await;
         loop {
             // Clear the status from this node's previous term as leader, even if that term ended in a panic.
             outbox.update(|status| status.leading = None);
-            let backpressure = WebhookBackpressure::new(options.webhook.clone(), reading.clone());
+            let backpressure = WebhookBackpressure::new(options.webhook.clone());
             let mut relay = Self { outbox: outbox.clone(), node: node.clone(), options: options.clone(), backpressure };
             node.while_leading(relay.lead()).await;
         }
@@ -44,7 +42,7 @@ impl Relay {
 
     /// Relays rows, and reconnects with backoff after each error.
     async fn lead(&mut self) -> Infallible {
-        let leading = LeaderStatus { caught_up: Instant::now(), failure: None, refused_rows: None, held: None };
+        let leading = LeaderStatus { caught_up: Instant::now(), failure: None, refused_rows: None };
         self.outbox.update(|status| status.leading = Some(leading));
 
         let mut failures = 0;
@@ -117,7 +115,7 @@ impl Relay {
                 if visibility_error.is_none() {
                     self.outbox.update_leading(|leading| leading.caught_up = began);
                 }
-                self.backpressure.renew_budgets();
+                self.backpressure.renew();
 
                 let pause = Reader::poll_interval_min(&waiting);
                 drop(waiting);
@@ -166,14 +164,10 @@ impl Relay {
         }
         self.settle(reader, &invalid).await?;
 
-        let mut permit = self.node.wait_until_outbox_may_publish().await;
         let count = rows.len();
-        let deadline = self.deadline();
-        let mut items = self.node.batch_items(messages, deadline).await?;
-        let held = self.backpressure.admit(&self.node, &mut items, deadline).await?;
-        let published = self.node.publish_outbox_rows(settled.number, rows, items, deadline).await;
-        self.backpressure.record_published(&self.node, &mut permit);
-        drop(permit);
+        let mut items = self.node.batch_items(messages, self.deadline()).await?;
+        self.backpressure.admit(&self.node, &mut items).await;
+        let published = self.node.publish_outbox_rows(settled.number, rows, items, self.deadline()).await;
 
         super::refusals::record(&self.node, waiting, &invalid);
         let taken = published.map_err(|error| match error {
@@ -182,12 +176,6 @@ impl Relay {
             OutboxPublishError::Write(error) => error.into(),
         })?;
 
-        if let Some((topic, reason)) = held {
-            self.backpressure.wait(reason).await;
-            let held =
-                self.backpressure.long_wait(reason).map(|waited| WebhookWait { topic, waited, at: Instant::now() });
-            self.outbox.update_leading(|leading| leading.held = held);
-        }
         Ok(if taken < count { Some(taken) } else { None })
     }
 

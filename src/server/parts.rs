@@ -7,7 +7,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tracing::info;
 
@@ -137,18 +137,14 @@ impl<'a> Parts<'a> {
         registry.register_collector(Box::new(NodeCollector(node.clone())));
         tasks.spawn("health monitor", self.health_checks.run(node.clone(), &self.limits));
 
-        // The webhook reports on this channel how far it has read its topics, so that the outbox can delay publishing
-        // while the webhook lags behind.
-        let reading = watch::Sender::default();
         if let Some((outbox, options)) = self.outbox {
-            let reading = reading.subscribe();
             tasks.spawn_restartable("outbox", node.clone(), move |node| {
-                Box::pin(outbox.clone().run(node.clone(), options.clone(), reading.clone()))
+                Box::pin(outbox.clone().run(node.clone(), options.clone()))
             });
         }
         if let Some(options) = self.webhook {
-            tasks.spawn_restartable("webhook", (node.clone(), options, reading), |(node, options, reading)| {
-                Box::pin(crate::webhook::run(node, options, reading))
+            tasks.spawn_restartable("webhook", (node.clone(), options), |(node, options)| {
+                Box::pin(crate::webhook::run(node, options))
             });
         }
 

@@ -131,8 +131,8 @@ fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.durations("commit_duration", help, &metrics.commits)?;
     out.counter("messages_evicted", "Messages deleted by retention limits", None, metrics.evicted)?;
 
-    let help = "Position, in the cluster's total order, of the last message that this node has applied";
-    out.gauge("position", help, metrics.position.get())?;
+    let help = "Number of all messages that this node has applied since the cluster was created";
+    out.gauge("position", help, metrics.messages)?;
     out.gauge("topics", "Topics in the cluster", u64::try_from(metrics.topics).unwrap_or(u64::MAX))?;
     let help = "Presence members of all topics; a user counts once per topic";
     out.gauge("presence_members", help, u64::try_from(metrics.members).unwrap_or(u64::MAX))
@@ -206,6 +206,8 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
     let disk = node.disk_capacity().disk_of(view.node).unwrap_or_default();
 
     out.gauge("retained_bytes", "Size of the retained messages of all topics", replica.read(Machine::retained_bytes))?;
+    let help = "Size of the messages that their topics no longer retain, but that the webhook has yet to deliver";
+    out.gauge("webhook_backlog_bytes", help, replica.read(Machine::webhook_backlog_bytes))?;
     out.gauge(
         "store_disk_bytes",
         "Size of the stored messages, idempotency keys and topics on disk",

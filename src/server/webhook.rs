@@ -1,9 +1,10 @@
 //! Builds the webhook's options from the settings, and reports the webhook's health warnings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::domain::{Cursor, Selection, Timestamp};
+use crate::domain::{Cursor, Pattern, Selection, Timestamp};
 use crate::health::Finding;
 use crate::node::{Node, StuckDelivery};
 use crate::webhook::Options;
@@ -18,11 +19,16 @@ const LOSS_REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
 pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
         url: config.webhook_url.as_ref()?.0.clone(),
-        selection: Selection { patterns: config.webhook_match.iter().cloned().collect(), ..Selection::default() },
+        selection: Selection { patterns: topics(config), ..Selection::default() },
         secrets: config.webhook_secret_file.clone()?,
         placeholders: config.placeholders(),
         since: Timestamp::now(),
     })
+}
+
+/// The patterns of the topics that the webhook delivers. There are none if it is disabled.
+pub(super) fn topics(config: &Config) -> BTreeSet<Pattern> {
+    if config.webhook_url.is_some() { config.webhook_match.iter().cloned().collect() } else { BTreeSet::new() }
 }
 
 pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {

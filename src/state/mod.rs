@@ -21,9 +21,10 @@
 //!
 //! # Invariants
 //!
-//! - Positions and seqs have no gaps. Only a new, accepted message uses one.
+//! - Seqs have no gaps, and positions only where they [jump](jumps). Only a new, accepted message uses one.
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
+//! - Clients never see the evicted messages that a topic holds for the [webhook].
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [a budget](topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX), not by the time that has
 //!   passed.
@@ -36,8 +37,10 @@
 //! This module is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
 
 mod access;
+mod append;
 mod apply;
 mod holders;
+mod jumps;
 mod limits;
 mod log;
 mod machine;
@@ -50,6 +53,8 @@ mod read;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod user_keys;
+mod webhook;
 
 pub(crate) use access::{REVOCATIONS_MAX, Revocation, TICKETS_MAX, Ticket};
 pub(crate) use limits::Limits;
@@ -83,3 +88,5 @@ pub(crate) use topics::policies::PolicyRow;
 pub(crate) use topics::tombstones::TOMBSTONES_MAX;
 pub(crate) use topics::topic::TopicId;
 pub(crate) use topics::unindexed::UnindexedTopics;
+pub(crate) use topics::view::View;
+pub(crate) use user_keys::UserKeys;

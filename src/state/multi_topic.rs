@@ -128,27 +128,6 @@ impl Machine {
         }
         published
     }
-
-    /// Stores one message in a topic that exists.
-    pub(super) fn append(
-        &mut self,
-        id: TopicId,
-        message: NewMessage,
-        window: DedupWindow,
-        events: &mut Vec<Event>,
-    ) -> Published {
-        self.position = self.position.next();
-        let message = self.topics.update(id, window, |topic| {
-            let message = topic.append(message, self.position, self.time, &mut self.payloads);
-            topic.keys.prune_excess(window);
-            message
-        });
-
-        let message = message.expect("the topic exists");
-        let published = Published::of(&message);
-        events.push(Event::Published(message));
-        published
-    }
 }
 
 impl<'a> BatchPlan<'a> {

@@ -3,14 +3,13 @@
 //! A batch and its messages are stored in one entry, and its rows are deleted from the table before the next one is
 //! read. So every leader knows which rows are published already, however long ago that was.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::log::Event;
 use super::{BatchItem, DedupWindow, ItemRefusal, Machine};
-use crate::domain::{Position, Retention, Selection};
 
 /// Identifies a row of the outbox table. The id alone isn't enough, because ids are reused after the database is
 /// restored.
@@ -51,40 +50,6 @@ impl Machine {
             }
         }
         items.len()
-    }
-
-    /// How many leading messages of an outbox batch can be published without evicting a message after `position` from
-    /// one of `topics`. A message may also evict itself. An eviction is ignored unless `eviction_matters` holds for the
-    /// topic's retention and the new message's size in bytes.
-    pub(crate) fn items_before_eviction(
-        &self,
-        items: &[BatchItem],
-        topics: &Selection,
-        position: Position,
-        eviction_matters: fn(Retention, usize) -> bool,
-    ) -> usize {
-        // The number and size of the messages that each topic must keep.
-        let mut needed = BTreeMap::new();
-        let mut fits = |BatchItem { topic: name, message, create }: &'_ BatchItem| {
-            let topic = self.topics.get(name);
-            let new = || Some(self.new_topic_settings(name, (*create)?).retention);
-            let Some(retention) = topic.map(|topic| topic.settings.retention).or_else(new) else { return true };
-            let (count, bytes) =
-                needed.entry(name.clone()).or_insert_with(|| topic.map_or((0, 0), |topic| topic.size_after(position)));
-
-            // An item that will be refused evicts nothing.
-            if !retention.can_hold(message.size_bytes()) || topic.is_some_and(|topic| topic.closed) {
-                return true;
-            }
-
-            *count += 1;
-            *bytes += message.size_bytes() as u64;
-            let keeps_all =
-                *count <= retention.max_messages && *bytes <= retention.max_bytes && retention.max_age_seconds > 0;
-            keeps_all || !eviction_matters(retention, message.size_bytes())
-        };
-
-        items.iter().take_while(|item| !topics.contains(&item.topic) || fits(item)).count()
     }
 
     /// Records the outbox's next batch, and stores the items that aren't refused. Does nothing unless `after_batch` is

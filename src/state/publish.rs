@@ -51,17 +51,11 @@ impl Machine {
             TargetTopic::New(new) => self.create(name, new, events).id,
         };
 
-        let published = self.topics.update(id, window, |topic| {
+        let published = self.append_to(id, window, events, |appender| {
             let mut published: Vec<Published> = Vec::with_capacity(decisions.len());
             for (message, decision) in messages.into_iter().zip(decisions) {
                 published.push(match decision {
-                    MessageDecision::Store => {
-                        self.position = self.position.next();
-                        let message = topic.append(message, self.position, self.time, &mut self.payloads);
-                        let published = Published::of(&message);
-                        events.push(Event::Published(message));
-                        published
-                    }
+                    MessageDecision::Store => appender.append(message),
                     MessageDecision::Duplicate(first) => first,
                     MessageDecision::SameAs(index) => {
                         let first = published.get(index).expect("an earlier message of the batch");
@@ -70,13 +64,13 @@ impl Machine {
                 });
             }
 
-            topic.keys.prune_excess(window);
+            appender.topic.keys.prune_excess(window);
             if let Some(highest) = highest_writer_seq {
-                topic.update_rare_fields(|rare| rare.writer_seq = highest);
+                appender.topic.update_rare_fields(|rare| rare.writer_seq = highest);
             }
             published
         });
-        Ok(Reply::Published(published.expect("the topic was there, or was created")))
+        Ok(Reply::Published(published))
     }
 
     /// Validates a publish and finds its duplicates, without changing the state.

@@ -1,30 +1,25 @@
 //! The webhook: the leader posts the messages of some topics to a URL that the operator has configured.
 //!
-//! The leader reads the messages from a stream, like any subscriber, and queues them for the *receiver* at that URL.
-//! The cluster stores how far the receiver has acknowledged them, and the next leader resumes from there. This is *not*
-//! a durable queue: the next leader can only deliver what the topics still retain, and reports the rest as a gap.
+//! The leader reads the messages from a [feed](crate::node::WebhookFeed), a page at a time, and posts them to the
+//! *receiver* at that URL. The replicated state has how far the receiver has acknowledged them, and a backlog of those
+//! that their topics have evicted since. The next leader therefore resumes without a loss.
 //!
 //! Invariants:
 //! - Requests are sent one at a time, in log order. Each message is either acknowledged or covered by a gap.
-//! - A retry leaves out the messages that have been deleted or have expired in the meantime, but keeps those
-//!   that newer ones have pushed out of their topics.
-//! - Reading continues while a request is in flight or failing, until the queue is full. The outbox only observes this
-//!   [progress](Reading).
+//! - Messages that were deleted or have expired are left out, unless the receiver keeps up.
 //! - The saved position is never ahead of what was acknowledged.
 //! - Errors contain neither the secret nor the URL, which may include a secret.
 //!
 //! | file | content |
 //! |---|---|
 //! | `courier` | the leader's loop |
-//! | `events`, `portable` | converting a stream to messages and gaps that any receiver can decode |
-//! | `intake` | reading ahead |
-//! | `queue` | the unacknowledged events, and their batches |
+//! | `queue`, `gap` | the unacknowledged messages and gaps, and their batches |
+//! | `portable` | JSON that any receiver can decode |
 //! | `pace` | the size of a batch, and the wait after a failure |
 //! | `receiver`, `signature` | sending and signing a request |
 
 mod courier;
-mod events;
-mod intake;
+mod gap;
 mod pace;
 mod portable;
 mod queue;
@@ -36,23 +31,19 @@ use std::error::Error;
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use self::courier::Courier;
-use self::intake::Intake;
-pub(crate) use self::intake::Reading;
 use self::pace::BACKOFF;
-pub(crate) use self::queue::keeps_a_request;
 use self::receiver::Receiver;
 pub(crate) use self::signature::Secrets;
 use crate::domain::{Selection, Timestamp};
 use crate::node::{Node, WriteError};
 use crate::text::{Input, Placeholders, SecretUrl, with_causes};
 
-/// The minimum interval between two saves of the cursor, unless the outbox needs one sooner. The next leader delivers
-/// again what was acknowledged after the last save.
+/// The minimum interval between two saves of the cursor. The next leader delivers again what was acknowledged after the
+/// last save.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,21 +63,21 @@ pub(crate) struct Options {
 struct StartError(#[source] WriteError);
 
 /// Delivers whenever this node is the leader. Never completes.
-pub(crate) async fn run(node: &Node, options: &Options, reading: &watch::Sender<Reading>) {
+pub(crate) async fn run(node: &Node, options: &Options) {
     let mut receiver = Receiver::new(options.url.clone(), options.secrets.clone(), options.placeholders);
     node.webhook().update(|status| status.is_on = true);
     loop {
         // Clear the state from this node's previous term as leader, even if that term ended in a panic.
-        reading.send_replace(Reading::default());
+        node.webhook().acknowledged.send_replace(None);
         node.webhook().update(|status| {
             status.oldest = None;
             status.clear_failure();
         });
-        node.while_leading(lead(node, options, &mut receiver, reading)).await;
+        node.while_leading(lead(node, options, &mut receiver)).await;
     }
 }
 
-async fn lead(node: &Node, options: &Options, receiver: &mut Receiver, reading: &watch::Sender<Reading>) -> Infallible {
+async fn lead(node: &Node, options: &Options, receiver: &mut Receiver) -> Infallible {
     let start = loop {
         match node.load_or_init_webhook_cursor(&options.selection, options.since, Instant::now() + WRITE_TIMEOUT).await
         {
@@ -97,10 +88,10 @@ async fn lead(node: &Node, options: &Options, receiver: &mut Receiver, reading: 
     };
     node.webhook().update(|status| status.failure = None);
 
-    let courier = Courier::new(node, receiver, Intake::new(node, &options.selection, start, reading));
+    let courier = Courier::new(node, receiver, &options.selection, start);
     tokio::select! {
         never = courier.run() => never,
-        never = keep_cursor_saved(node, reading.subscribe()) => never,
+        never = keep_cursor_saved(node) => never,
     }
 }
 
@@ -117,11 +108,11 @@ fn record_failure(node: &Node, error: &(dyn Error + 'static)) {
 }
 
 /// Saves the acknowledged cursor in the cluster as it advances. An idle webhook writes nothing.
-async fn keep_cursor_saved(node: &Node, mut reading: watch::Receiver<Reading>) -> Infallible {
+async fn keep_cursor_saved(node: &Node) -> Infallible {
+    let mut cursors = node.webhook().acknowledged.subscribe();
     let mut saved = None;
     loop {
-        let changed = reading.wait_for(|reading| reading.acknowledged != saved);
-        let acknowledged = changed.await.expect("the sender outlives this loop").acknowledged;
+        let acknowledged = *cursors.wait_for(|cursor| *cursor != saved).await.expect("the node owns the sender");
         if let Some(cursor) = acknowledged
             && node.save_webhook_cursor(cursor, Instant::now() + WRITE_TIMEOUT).await.is_ok()
         {

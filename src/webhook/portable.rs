@@ -5,10 +5,6 @@
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 
-/// The Unicode line breaks that are escaped in the JSON of SSE events. The webhook unescapes them to keep its requests
-/// small, since an escape is at least twice as long.
-const LINE_BREAKS: [u32; 3] = [0x85, 0x2028, 0x2029];
-
 /// Changes compact JSON where a decoder would fail:
 /// - Half a surrogate pair, and NUL at the start of a key, become U+FFFD (PHP).
 /// - A number beyond the range of a double becomes a string (Go; Python for more than 4,300 digits).
@@ -66,7 +62,6 @@ fn copy_escape<'a>(json: &'a str, out: &mut String) -> &'a str {
         // A complete surrogate pair is kept, and a lone surrogate is replaced.
         Some(0xD800..0xDC00) if matches!(unit(6), Some(0xDC00..0xE000)) => (12, None),
         Some(0xD800..0xE000) => (6, Some(REPLACEMENT)),
-        Some(unit) if LINE_BREAKS.contains(&unit) => (6, char::from_u32(unit)),
         Some(_) => (6, None),
     };
 
@@ -91,7 +86,7 @@ mod tests {
             (r#"["a\ud83d","\ude00\ud83d\ud83d\uDE00"]"#, "[\"a\u{fffd}\",\"\u{fffd}\u{fffd}\\ud83d\\uDE00\"]"),
             (r#"{"\u0000a":"\u0000","b\u0000":1}"#, "{\"\u{fffd}a\":\"\\u0000\",\"b\\u0000\":1}"),
             (r#"[1e999,-1E+309,1e308,1e-999,"1e999",false]"#, r#"["1e999","-1E+309",1e308,1e-999,"1e999",false]"#),
-            (r#""\u2028\u0085\\ud83d\"\n\u00e4""#, "\"\u{2028}\u{85}\\\\ud83d\\\"\\n\\u00e4\""),
+            (r#""\u2028\u0085\\ud83d\"\n\u00e4""#, r#""\u2028\u0085\\ud83d\"\n\u00e4""#),
         ] {
             assert_eq!(portable(json), expected);
         }

@@ -1,12 +1,13 @@
-//! The queue of events that have been read but not yet acknowledged, and its division into batches.
+//! One page of messages that the receiver has yet to acknowledge, and its division into batches.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::events::{Content, Event, Gap, Message, Reason};
-use crate::domain::{Cursor, Position, Retention, Timestamp};
-use crate::node::StuckDelivery;
+use super::gap::{Gap, Reason};
+use super::portable::portable;
+use crate::domain::{Cursor, Position, Timestamp, TopicName};
+use crate::node::{FeedPage, LostMessages, StuckDelivery};
 
 pub(super) const MESSAGES_MAX: usize = 100;
 
@@ -15,20 +16,30 @@ const BYTES_MAX: usize = 96 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// Everything up to this cursor is acknowledged. The queued events come after it.
+    /// Everything up to this cursor is acknowledged.
     cursor: Cursor,
-    events: VecDeque<Event>,
-    size_bytes: usize,
+    /// At most one gap for each reason. They go before all messages, because a topic loses its oldest messages first.
+    gaps: VecDeque<Gap>,
+    messages: VecDeque<QueuedMessage>,
+    /// The position that the cursor reaches once the queue is empty.
+    end: Position,
 }
 
-/// What one request carries: the first events of the queue.
+#[derive(Debug)]
+pub(super) struct QueuedMessage {
+    pub(super) position: Position,
+    pub(super) topic: TopicName,
+    pub(super) created_at: Timestamp,
+    /// The message as it is sent to the receiver.
+    json: String,
+}
+
+/// What one request carries: the front of the queue.
 #[derive(Debug, Default)]
 pub(super) struct Batch<'a> {
     /// The gap that precedes the batch's messages, if any.
     pub(super) gap: Option<&'a Gap>,
     pub(super) messages: Vec<&'a str>,
-    /// The number of queued events that the batch covers, including those that only advance the cursor.
-    pub(super) events: usize,
 }
 
 impl Batch<'_> {
@@ -49,232 +60,213 @@ impl Queue {
     /// `cursor` and `saved` differ after a restore. The position is still valid, because it was restored together with
     /// the messages, but the receiver is told of the new epoch with a gap.
     pub(super) fn new(saved: Cursor, cursor: Cursor) -> Self {
-        let mut queue = Self { cursor, events: VecDeque::new(), size_bytes: 0 };
+        let mut queue = Self { cursor, gaps: VecDeque::new(), messages: VecDeque::new(), end: cursor.position };
         if saved != cursor {
-            let gap = Gap::new(saved, next(cursor), Reason::Epoch, Vec::new());
-            queue.extend(vec![Event { id: cursor, content: Content::Gap(gap) }]);
+            let first_available = queue.first_available();
+            queue.gaps.push_back(Gap {
+                reason: Reason::Epoch,
+                requested: saved,
+                first_available,
+                lost: LostMessages::default(),
+            });
         }
         queue
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.events.len()
+    pub(super) fn is_empty(&self) -> bool {
+        self.gaps.is_empty() && self.messages.is_empty()
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
-        self.size_bytes
-    }
+    /// Fills the queue, which must be empty.
+    pub(super) fn fill(&mut self, FeedPage { evicted, deleted, messages, up_to }: FeedPage) {
+        let mut json = String::new();
+        for message in messages {
+            json.clear();
+            message.write_json(self.cursor.epoch, &mut json);
+            self.messages.push_back(QueuedMessage {
+                position: message.position,
+                topic: message.topic.clone(),
+                created_at: message.created_at,
+                json: portable(&json),
+            });
+        }
 
-    pub(super) fn extend(&mut self, events: Vec<Event>) {
-        self.size_bytes += size_bytes(&events);
-        self.events.extend(events);
+        self.end = up_to;
+        self.add_gap(Reason::Retention, evicted);
+        self.add_gap(Reason::Recreated, deleted);
     }
 
     /// The creation time of the first queued message.
     pub(super) fn oldest(&self) -> Option<Timestamp> {
-        self.events.iter().find_map(|event| match &event.content {
-            Content::Message(message) => Some(message.created_at),
-            Content::Gap(_) | Content::Progress => None,
-        })
+        self.messages.front().map(|message| message.created_at)
     }
 
     pub(super) fn batch(&self, parts_max: usize) -> Batch<'_> {
-        let mut batch = Batch::default();
-        let mut bytes = 0;
-        for Event { content, .. } in &self.events {
-            match content {
-                Content::Message(message) => {
-                    bytes += message.json.len() + 1;
-                    if batch.parts() > 0 && (batch.parts() >= parts_max || bytes > BYTES_MAX) {
-                        break;
-                    }
-                    batch.messages.push(&message.json);
-                }
-                Content::Gap(_) if batch.parts() > 0 => break,
-                Content::Gap(gap) => {
-                    batch.gap = Some(gap);
-                    bytes = gap.json().len();
-                }
-                Content::Progress => {}
+        let mut batch = Batch { gap: self.gaps.front(), messages: Vec::new() };
+        if self.gaps.len() > 1 {
+            return batch;
+        }
+
+        let mut bytes = batch.gap.map_or(0, |gap| gap.json().len());
+        for message in &self.messages {
+            bytes += message.json.len() + 1;
+            if batch.parts() > 0 && (batch.parts() >= parts_max || bytes > BYTES_MAX) {
+                break;
             }
-            batch.events += 1;
+            batch.messages.push(&message.json);
         }
         batch
     }
 
-    /// Removes the first events. Returns the cursor after them.
-    pub(super) fn acknowledge(&mut self, events: usize) -> Cursor {
-        self.size_bytes -= size_bytes(self.events.range(..events));
-        self.cursor = self.events.drain(..events).next_back().map_or(self.cursor, |last| last.id);
-        if self.events.is_empty() {
-            self.events.shrink_to(MESSAGES_MAX);
+    /// Removes the last [batch](Self::batch), which had this many messages. Returns the cursor after it.
+    pub(super) fn acknowledge(&mut self, messages: usize) -> Cursor {
+        self.gaps.pop_front();
+        if let Some(last) = self.messages.drain(..messages).next_back() {
+            self.cursor.position = last.position;
+        }
+        if self.is_empty() {
+            self.cursor.position = self.end;
         }
         self.cursor
     }
 
-    /// Identifies the first queued message or gap, for reporting that its delivery is stuck.
+    /// Identifies the first queued gap or message, for reporting that its delivery is stuck.
     pub(super) fn first(&self) -> Option<StuckDelivery> {
-        self.events.iter().find_map(|Event { id, content }| match content {
-            Content::Message(message) => {
-                Some(StuckDelivery { position: id.position, topic: Some(message.topic.clone()) })
-            }
-            Content::Gap(_) => Some(StuckDelivery { position: id.position, topic: None }),
-            Content::Progress => None,
-        })
+        if !self.gaps.is_empty() {
+            return Some(StuckDelivery { position: self.cursor.position, topic: None });
+        }
+        let message = self.messages.front()?;
+        Some(StuckDelivery { position: message.position, topic: Some(message.topic.clone()) })
     }
 
-    /// Replaces the first message with a gap, or drops the first gap.
+    /// Drops the first gap, or replaces the first message with a gap.
     pub(super) fn skip(&mut self) {
-        let Some(first) = self.events.iter_mut().find(|event| !matches!(event.content, Content::Progress)) else {
+        if self.gaps.pop_front().is_none()
+            && let Some(message) = self.messages.pop_front()
+        {
+            self.add_gap(Reason::Skipped, LostMessages::of(message.topic));
+        }
+    }
+
+    /// Replaces lost messages with gaps.
+    pub(super) fn remove_lost(&mut self, loss: impl Fn(&QueuedMessage) -> Option<Reason>) {
+        let mut lost = Vec::new();
+        self.messages.retain(|message| {
+            let Some(reason) = loss(message) else { return true };
+            lost.push((reason, message.topic.clone()));
+            false
+        });
+
+        for (reason, topic) in lost {
+            self.add_gap(reason, LostMessages::of(topic));
+        }
+    }
+
+    fn add_gap(&mut self, reason: Reason, lost: LostMessages) {
+        if lost.is_empty() {
             return;
-        };
-
-        first.content = match &first.content {
-            Content::Message(message) => {
-                let topics = vec![message.topic.as_str().to_owned()];
-                Content::Gap(Gap::new(self.cursor, next(first.id), Reason::Skipped, topics))
-            }
-            Content::Gap(_) | Content::Progress => Content::Progress,
-        };
-        self.size_bytes = size_bytes(&self.events);
-    }
-
-    /// Replaces lost messages with one gap per reason. The gaps go before all messages, because a topic loses its
-    /// oldest messages first.
-    pub(super) fn remove_lost(&mut self, loss: impl Fn(&Message, Position) -> Option<Reason>) {
-        let mut lost = BTreeMap::<Reason, BTreeSet<String>>::new();
-        let mut first_kept = None;
-        let mut last_lost = self.cursor;
-        for Event { id, content } in &mut self.events {
-            let Content::Message(message) = &*content else { continue };
-            let Some(reason) = loss(message, id.position) else {
-                first_kept.get_or_insert(*id);
-                continue;
-            };
-            lost.entry(reason).or_default().insert(message.topic.as_str().to_owned());
-            *content = Content::Progress;
-            last_lost = *id;
         }
 
-        // Insert new gaps after any gaps at the front of the queue. Acknowledging an event moves the cursor to its id,
-        // so a new gap takes the id of what precedes it. A lost message's id could move the cursor past queued
-        // messages.
-        let at = self.events.iter().take_while(|event| matches!(event.content, Content::Gap(_))).count();
-        let id = self.events.range(..at).next_back().map_or(self.cursor, |gap| gap.id);
-        for (reason, topics) in lost {
-            let gap = Gap::new(id, first_kept.unwrap_or_else(|| next(last_lost)), reason, topics.into_iter().collect());
-            let earlier = self.events.range_mut(..at).find_map(|event| match &mut event.content {
-                Content::Gap(earlier) if earlier.reason == reason => Some(earlier),
-                Content::Gap(_) | Content::Message(_) | Content::Progress => None,
-            });
-            match earlier {
-                Some(earlier) => earlier.extend(gap),
-                None => self.events.insert(at, Event { id, content: Content::Gap(gap) }),
+        let first_available = self.first_available();
+        match self.gaps.iter_mut().find(|gap| gap.reason == reason) {
+            Some(gap) => {
+                gap.first_available = first_available;
+                gap.lost.extend(lost);
             }
+            None => self.gaps.push_back(Gap { reason, requested: self.cursor, first_available, lost }),
         }
-
-        // Drop progress events, which would pile up in a long outage. The last event is kept for its cursor.
-        let end = self.events.pop_back();
-        self.events.retain(|event| !matches!(event.content, Content::Progress));
-        self.events.extend(end);
-        self.size_bytes = size_bytes(&self.events);
     }
-}
 
-/// Whether a topic with this retention keeps enough messages of this size to fill one webhook request. This is always
-/// false for a topic that keeps only its latest message.
-pub(crate) fn keeps_a_request(retention: Retention, message_bytes: usize) -> bool {
-    let messages = (BYTES_MAX / message_bytes.max(1)).clamp(2, MESSAGES_MAX) as u64;
-    retention.max_age_seconds > 0
-        && retention.max_messages >= messages
-        && retention.max_bytes >= messages * message_bytes as u64
-}
-
-fn size_bytes<'a>(events: impl IntoIterator<Item = &'a Event>) -> usize {
-    events.into_iter().map(Event::size_bytes).sum()
-}
-
-fn next(cursor: Cursor) -> Cursor {
-    Cursor { position: cursor.position.next(), ..cursor }
+    fn first_available(&self) -> Cursor {
+        let position = self.messages.front().map_or(self.end.next(), |message| message.position);
+        Cursor { position, ..self.cursor }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
-    use crate::domain::{Epoch, TopicName};
+    use crate::domain::{Epoch, Headers, JsonText, Message, Seq};
 
-    fn at(position: u64) -> Cursor {
-        Cursor { epoch: Epoch::from_seed([0; 16]), position: Position::new(position) }
+    const GAP: Option<Reason> = Some(Reason::Retention);
+
+    fn name(text: &str) -> TopicName {
+        TopicName::parse(text).expect("a name")
     }
 
-    fn message(bytes: usize) -> Content {
-        let topic = TopicName::parse("a").expect("a name");
-        Content::Message(Message { topic, created_at: Timestamp::default(), json: "1".repeat(bytes) })
+    /// A page whose messages have values of these sizes. One message of another topic follows them.
+    fn page(sizes: &[usize]) -> FeedPage {
+        let message = |(position, bytes): (u64, &usize)| {
+            Arc::new(Message {
+                position: Position::new(position),
+                topic: name("a"),
+                seq: Seq::new(position),
+                created_at: Timestamp::default(),
+                value: JsonText::parse(&format!("{:?}", "x".repeat(*bytes))).expect("JSON"),
+                headers: Headers::default(),
+                kind: None,
+                end: false,
+            })
+        };
+        let messages = (1..).zip(sizes).map(message).collect();
+        FeedPage { messages, up_to: Position::new(sizes.len() as u64 + 1), ..FeedPage::default() }
     }
 
-    fn gap(bytes: usize) -> Content {
-        Content::Gap(Gap::new(at(0), at(0), Reason::Retention, vec!["x".repeat(bytes)]))
-    }
-
-    fn queue(contents: impl IntoIterator<Item = Content>) -> Queue {
-        let mut queue = Queue::new(at(0), at(0));
-        queue.extend((1..).zip(contents).map(|(position, content)| Event { id: at(position), content }).collect());
+    fn queue(page: FeedPage) -> Queue {
+        let start = Cursor { epoch: Epoch::from_seed([0; 16]), position: Position::ZERO };
+        let mut queue = Queue::new(start, start);
+        queue.fill(page);
         queue
     }
 
     /// Drains the queue. Returns the gap's reason, the number of messages and the end position of each batch.
     fn batches(mut queue: Queue) -> Vec<(Option<Reason>, usize, u64)> {
         let mut found = Vec::new();
-        while queue.len() > 0 {
-            let Batch { gap, messages, events } = queue.batch(MESSAGES_MAX);
+        while !queue.is_empty() {
+            let Batch { gap, messages } = queue.batch(MESSAGES_MAX);
             let reason = gap.map(|gap| gap.reason);
             let count = messages.len();
-            found.push((reason, count, queue.acknowledge(events).position.get()));
+            found.push((reason, count, queue.acknowledge(count).position.get()));
         }
         found
     }
 
-    const GAP: Option<Reason> = Some(Reason::Retention);
-
     #[test]
     fn a_batch_is_limited_by_number_and_size() {
-        assert_eq!(batches(queue([10; 150].map(message))), [(None, 100, 100), (None, 50, 150)]);
+        assert_eq!(batches(queue(page(&[10; 150]))), [(None, 100, 100), (None, 50, 151)]);
         let sizes = [40_000, 40_000, 40_000, 200_000, 10];
-        assert_eq!(batches(queue(sizes.map(message))), [(None, 2, 2), (None, 1, 3), (None, 1, 4), (None, 1, 5)]);
-        assert_eq!(batches(queue([gap(25_000), message(80_000)])), [(GAP, 0, 1), (None, 1, 2)]);
-    }
+        assert_eq!(batches(queue(page(&sizes))), [(None, 2, 2), (None, 1, 3), (None, 1, 4), (None, 1, 6)]);
 
-    #[test]
-    fn a_gap_event_starts_a_new_webhook_batch() {
-        let contents = [message(1), gap(1), gap(1), message(1), Content::Progress];
-        assert_eq!(batches(queue(contents)), [(None, 1, 1), (GAP, 0, 2), (GAP, 1, 5)]);
+        let mut after_gap = page(&[80_000]);
+        (0..100).for_each(|number| after_gap.evicted.add(name(&format!("{number:x>250}"))));
+        assert_eq!(batches(queue(after_gap)), [(GAP, 0, 0), (None, 1, 2)]);
     }
 
     #[test]
     fn the_cursor_moves_past_a_lost_message_only_together_with_the_gap_that_reports_it() {
-        let mut queue = queue([gap(1), message(1), message(1), message(1)]);
-        queue.remove_lost(|_, position| (position.get() == 3).then_some(Reason::Recreated));
-        assert_eq!(batches(queue), [(GAP, 0, 1), (Some(Reason::Recreated), 2, 4)]);
+        let mut queue = queue(FeedPage { evicted: LostMessages::of(name("b")), ..page(&[1, 1, 1]) });
+        queue.remove_lost(|message| (message.position.get() == 2).then_some(Reason::Recreated));
+        assert_eq!(batches(queue), [(GAP, 0, 0), (Some(Reason::Recreated), 2, 4)]);
     }
 
     #[test]
-    fn consecutive_lost_messages_are_merged_into_one_gap_event() {
-        let mut queue = queue([]);
-        for position in 1..=1_000 {
-            queue.extend(vec![Event { id: at(position), content: message(1) }]);
-            queue.remove_lost(|_, _| GAP);
+    fn messages_that_are_lost_one_after_another_are_merged_into_one_gap() {
+        let mut queue = queue(page(&[1; 10]));
+        for position in 1..=10 {
+            queue.remove_lost(|message| GAP.filter(|_| message.position.get() == position));
         }
-        assert_eq!((queue.len(), queue.size_bytes()), (2, 2 * size_of::<Event>()));
-        assert_eq!(batches(queue), [(GAP, 0, 1_000)]);
+        assert_eq!(batches(queue), [(GAP, 0, 11)]);
     }
 
     #[test]
-    fn skipping_a_queued_message_turns_it_into_a_gap_event_and_skipping_that_drops_it() {
-        let [mut once, mut twice] = [(); 2].map(|()| queue([message(1), message(1)]));
+    fn skipping_a_message_turns_it_into_a_gap_and_skipping_that_drops_it() {
+        let [mut once, mut twice] = [(); 2].map(|()| queue(page(&[1, 1])));
         once.skip();
-        assert_eq!(batches(once), [(Some(Reason::Skipped), 1, 2)]);
+        assert_eq!(batches(once), [(Some(Reason::Skipped), 1, 3)]);
         twice.skip();
         twice.skip();
-        assert_eq!(batches(twice), [(None, 1, 2)]);
+        assert_eq!(batches(twice), [(None, 1, 3)]);
     }
 }

@@ -88,6 +88,9 @@ test('the list of messages has only those that the topic retains, or marks the o
   const node = await Broker.start(t, '--auto-create')
   const publish = () => node.publish('news', {value: 1})
   const retain = (maxMessages) => node.send('PATCH', '/topics/news', {retention: {maxMessages}})
+  // After a restart, positions are far beyond the number of messages.
+  await node.kill()
+  await node.run()
   for (let n = 0; n < 4; n++) await publish()
   const page = await open(t, node, '#/topics/news')
   await expectRows(page, 4, 3, 2, 1)

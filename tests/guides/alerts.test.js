@@ -81,7 +81,6 @@ const FAULTS = [
   nodeFinding('ReplSignInFails', 'issuer_unreachable'),
   clusterFinding('ReplOutboxFails', 'outbox_failing'),
   local('ReplOutboxFails', {repl_outbox_lag_seconds: constant(61)}, () => ({})),
-  clusterFinding('ReplOutboxHeld', 'outbox_held'),
   clusterFinding('ReplOutboxRowsRefused', 'outbox_rows_refused'),
   clusterFinding('ReplWebhookFails', 'webhook_failing'),
   clusterFinding('ReplWebhookLostMessages', 'webhook_messages_lost'),

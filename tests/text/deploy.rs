@@ -61,7 +61,7 @@ fn every_health_finding_has_a_prometheus_alert() {
     alerted.extend(by_metric.iter().filter(|(_, alert)| alerts.contains(alert)).map(|(code, _)| code));
     let (_, schema) = api.split_once(r#""FindingCode": {"#).expect("the schema");
     let list = schema.split(['[', ']']).nth(1).expect("its values");
-    let needs_alert = |code: &&str| !["other", "access_settings_differ"].contains(code);
+    let needs_alert = |code: &&str| !["other", "access_settings_differ", "format_held_back"].contains(code);
     let codes: BTreeSet<&str> = list.split('"').skip(1).step_by(2).filter(needs_alert).collect();
     assert_eq!(Vec::from_iter(codes.symmetric_difference(&alerted)), Vec::<&&str>::new());
 }

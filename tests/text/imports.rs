@@ -80,8 +80,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "node",
         ],
     ),
-    ("webhook", &["backoff", "domain", "task", "text", "state", "broker", "proxy", "node"]),
-    ("outbox", &["backoff", "domain", "task", "text", "config", "state", "tls", "dns", "node", "webhook"]),
+    ("webhook", &["backoff", "domain", "task", "text", "state", "proxy", "node"]),
+    ("outbox", &["backoff", "domain", "task", "text", "config", "state", "tls", "dns", "node"]),
     ("peer", &["log_throttle", "text", "domain", "state", "rpc", "consensus", "node"]),
     (
         "server",

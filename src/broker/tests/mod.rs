@@ -5,6 +5,7 @@ mod flushing;
 mod random_schedules;
 mod selections;
 mod slow_subscribers;
+mod tap;
 mod write_groups;
 
 use std::sync::Arc;

@@ -69,7 +69,7 @@ pub(super) fn command() -> Command {
         )
         .subcommand(
             Command::new("upgrade-format")
-                .about("Upgrade to the newest data format, which rules out a rollback to releases that can't read it"),
+                .about("Wait until the cluster has moved to the newest data format, or show which nodes hold that back"),
         )
         .mut_subcommands(|command| command.arg(output::argument()))
 }

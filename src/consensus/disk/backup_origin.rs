@@ -1,7 +1,7 @@
 //! Which cluster a backup comes from.
 //!
-//! A backup has the cluster's id at the end of the row of Raft's metadata. Every release ignores the bytes after that
-//! metadata, so the id needs no new format.
+//! A backup has a [`BackupLabel`] at the end of the row of Raft's metadata. Every release ignores the bytes that it doesn't
+//! know after that metadata, so the label needs no new format.
 
 use std::path::Path;
 
@@ -13,6 +13,14 @@ use crate::consensus::codec;
 use crate::consensus::types::StoredMembership;
 use crate::domain::Timestamp;
 use crate::state::rows;
+
+/// What a backup says about its cluster, beyond the replicated state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BackupLabel {
+    pub(crate) cluster: Uuid,
+    /// Whether the node has required credentials. It is `false` if a release before 0.11.0 wrote the backup.
+    pub(crate) is_protected: bool,
+}
 
 /// What identifies the cluster of a backup.
 #[derive(Debug)]
@@ -30,7 +38,7 @@ impl BackupOrigin {
         let mut oldest_topic_created_at = None;
         let (summary, metadata, _) = new_cluster::validate_backup(backup, |(key, value)| {
             if *key == [rows::RESERVED_CONSENSUS] {
-                cluster = decode_cluster(value);
+                cluster = decode_label(value).map(|label| label.cluster);
             } else if oldest_topic_created_at.is_none() && key.starts_with(&rows::TOPIC_ROWS.start) {
                 oldest_topic_created_at = rows::topic_created_at(value).ok();
             }
@@ -52,14 +60,15 @@ impl BackupOrigin {
     }
 }
 
-/// Encodes the row in which a backup stores Raft's metadata, followed by the cluster's id.
-pub(super) fn encode_row(metadata: &StoreMetadata, cluster: Uuid) -> Vec<u8> {
-    [&codec::encode(metadata)[..], cluster.as_bytes()].concat()
+/// Encodes the row in which a backup stores Raft's metadata, followed by the label.
+pub(super) fn encode_row(metadata: &StoreMetadata, label: BackupLabel) -> Vec<u8> {
+    [&codec::encode(metadata)[..], label.cluster.as_bytes(), &[label.is_protected.into()]].concat()
 }
 
-fn decode_cluster(row: &[u8]) -> Option<Uuid> {
+pub(super) fn decode_label(row: &[u8]) -> Option<BackupLabel> {
     let (_, rest) = codec::decode_first::<StoreMetadata>(row).ok()?;
-    rest.first_chunk().copied().map(Uuid::from_bytes)
+    let (cluster, rest) = rest.split_first_chunk()?;
+    Some(BackupLabel { cluster: Uuid::from_bytes(*cluster), is_protected: rest.first() == Some(&1) })
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{info, warn};
-use uuid::Uuid;
 
+use super::backup_origin::BackupLabel;
 use super::replica::Replica;
 use super::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, SnapshotError};
 use super::{backup_origin, repair};
@@ -299,10 +299,10 @@ fn random_id() -> [u8; 32] {
 }
 
 /// Exports the last checkpoint. The export doesn't block later checkpoints.
-/// `cluster` is the cluster id to record in a backup, or `None` for a snapshot.
+/// `label` is what to record in a backup, or `None` for a snapshot.
 pub(in crate::consensus) async fn export(
     replica: &Replica,
-    cluster: Option<Uuid>,
+    label: Option<BackupLabel>,
     verification: Verification,
 ) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
     let attempt = || async {
@@ -310,7 +310,7 @@ pub(in crate::consensus) async fn export(
             return Err(damage);
         }
 
-        let (meta, rows) = freeze_checkpoint_rows(replica, cluster).await?;
+        let (meta, rows) = freeze_checkpoint_rows(replica, label).await?;
         let export = move || match verification {
             Verification::UpFront => rows.export(),
             Verification::WhileReading => rows.export_lazily(),
@@ -324,10 +324,10 @@ pub(in crate::consensus) async fn export(
 /// and all earlier ones of its topic.
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
-    cluster: Uuid,
+    label: BackupLabel,
 ) -> Result<(VirtualExport, Vec<OmittedRecords>), StoreError> {
     let attempt = || async {
-        let (_, mut rows) = freeze_checkpoint_rows(replica, Some(cluster)).await?;
+        let (_, mut rows) = freeze_checkpoint_rows(replica, Some(label)).await?;
         let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
         task::spawn_blocking(export).await.expect("an export never panics")
     };
@@ -347,7 +347,7 @@ where
 
 async fn freeze_checkpoint_rows(
     replica: &Replica,
-    cluster: Option<Uuid>,
+    label: Option<BackupLabel>,
 ) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
     // No checkpoint may change the rows between reading the metadata and freezing them.
     let _lock = replica.lock_store().await;
@@ -355,8 +355,8 @@ async fn freeze_checkpoint_rows(
     let store = replica.store();
     let mut rows = task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?;
 
-    if let Some(cluster) = cluster {
-        rows.set_consensus_row(backup_origin::encode_row(&metadata, cluster));
+    if let Some(label) = label {
+        rows.set_consensus_row(backup_origin::encode_row(&metadata, label));
     }
     Ok((metadata.into(), rows))
 }

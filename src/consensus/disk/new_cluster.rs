@@ -14,13 +14,13 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use thiserror::Error;
 
-use super::loading;
 use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
+use super::{backup_origin, loading};
 use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, NodeKind, RaftEntry, RaftNode, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp};
-use crate::state::CheckpointSummary;
+use crate::state::{CheckpointSummary, rows};
 use crate::storage::{Log, LogError, Row, Store, StoreError};
 
 /// No new cluster could be made.
@@ -65,6 +65,15 @@ pub(crate) struct BackupSummary {
     pub(crate) messages: u64,
 }
 
+/// The only member of a cluster that was restored from a backup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestoredNode {
+    /// The id of a former voter.
+    pub(crate) id: NodeId,
+    /// Whether the node that wrote the backup has required credentials.
+    pub(crate) is_protected: bool,
+}
+
 /// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecoveryPoint {
@@ -92,13 +101,21 @@ pub(super) fn validate_backup(
     Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))
 }
 
-/// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former
-/// voter. Blocks.
+/// Writes a backup to an empty log and an empty store. Blocks.
 ///
 /// # Errors
 /// The backup is [invalid](inspect_backup), in which case nothing was written, or the disk can't be written.
-pub(crate) fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
-    let (summary, checkpoint_meta, applied) = validate_backup(backup, |_| {})?;
+pub(crate) fn restore(
+    backup: &Path,
+    log: &Log,
+    state_dir: &Path,
+) -> Result<(BackupSummary, RestoredNode), NewClusterError> {
+    let mut is_protected = false;
+    let (summary, checkpoint_meta, applied) = validate_backup(backup, |(key, value)| {
+        if *key == [rows::RESERVED_CONSENSUS] {
+            is_protected = backup_origin::decode_label(value).is_some_and(|label| label.is_protected);
+        }
+    })?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
 
     Store::open(state_dir)?.import(backup)?;
@@ -106,7 +123,7 @@ pub(crate) fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(Bac
     // The node's old address is dropped. A call to that address would make the original node believe that a second
     // cluster exists.
     append_sole_member(log, applied, node, RaftNode::default())?;
-    Ok((summary, node))
+    Ok((summary, RestoredNode { id: node, is_protected }))
 }
 
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.

@@ -33,6 +33,9 @@ pub(crate) struct Progress {
     pub(crate) index: Option<LogIndex>,
     /// The position of the last message.
     pub(crate) position: Position,
+    /// The number of all messages so far. It isn't sent to other nodes.
+    #[serde(skip)]
+    pub(crate) messages: u64,
 }
 
 /// A checkpoint failed. The data on disk is intact; this node must stop.
@@ -367,6 +370,7 @@ impl State {
                 self.term_starts.remove(0);
             }
             self.term_starts.push(log_id);
+            self.machine.request_jump();
         }
 
         match change {
@@ -410,7 +414,8 @@ impl State {
     }
 
     fn progress(&self) -> Progress {
-        Progress { index: self.applied.map(|applied| LogIndex::new(applied.index)), position: self.machine.position() }
+        let index = self.applied.map(|applied| LogIndex::new(applied.index));
+        Progress { index, position: self.machine.position(), messages: self.machine.message_count() }
     }
 }
 

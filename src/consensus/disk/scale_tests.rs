@@ -22,7 +22,7 @@ use crate::domain::{
     Timestamp, TopicName,
 };
 use crate::fuzz::tmpfs_dir;
-use crate::state::{Command, DedupWindow, Entry, HistoryRange, Machine, MessageSource, PageLimit, Quotas, rows};
+use crate::state::{Command, DedupWindow, Entry, HistoryRange, Machine, MessageSource, PageLimit, Quotas, View, rows};
 use crate::storage::{Store, StoreError};
 
 /// Their first checkpoint has thousands of rows, and megabytes.
@@ -127,7 +127,7 @@ impl Node {
 }
 
 fn messages(machine: &Machine, store: &Store, topic: &TopicName) -> Vec<Message> {
-    let all = HistoryRange { after: Position::ZERO, before: None, reverse: false };
+    let all = HistoryRange { after: Position::ZERO, before: None, reverse: false, view: View::Retained };
     let page = machine.history(topic, all, PageLimit { messages: usize::MAX, bytes: u64::MAX }).expect("a topic");
     let fetch = |source| match source {
         MessageSource::Memory(message) => Message::clone(&message),

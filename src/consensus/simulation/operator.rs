@@ -69,12 +69,16 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
     }
 }
 
-/// Grants and revokes access, moves the webhook's cursor, and allots the ids of nodes.
+/// Grants and revokes access, sets the webhook's topics and moves its cursor, and allots the ids of nodes.
 pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
     client.apply_all([Command::Upgrade(FormatVersion::NEWEST)]).await;
     let (mut newest_node, mut newest_position, mut delivered) = (NodeId::new(0), Position::ZERO, Position::ZERO);
     for round in 0.. {
         grant_and_revoke(&mut client, round).await;
+
+        let patterns = client.rng.choice([None, Some("answers:*"), Some("**")]).flatten();
+        let patterns = patterns.into_iter().map(|pattern| Pattern::parse(pattern).expect("a pattern"));
+        client.apply_all([Command::SetWebhookTopics(patterns.collect())]).await;
 
         // Often backwards, as a former leader would.
         let to = Position::new(client.rng.u64(..=newest_position.get()));

@@ -12,7 +12,7 @@ use super::net::SimNetwork;
 use super::world::Process;
 use crate::broker::{Delivery, Encoding};
 use crate::domain::{NodeId, Position, Selection, TopicName};
-use crate::state::{HistoryScan, MessageSource, PageLimit, WantedMessages};
+use crate::state::{HistoryScan, MessageSource, PageLimit, View, WantedMessages};
 
 /// Messages that a subscriber reads before it switches to another node.
 const MESSAGES_PER_STREAM: usize = 50;
@@ -32,7 +32,7 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
         let mut unread =
             HistoryScan::new(Arc::new(selection.clone()), WantedMessages::After(after), up_to).finish(machine).unread;
         let located = iter::repeat_with(|| unread.take_next_batch(machine, up_to)).take_while(|refs| !refs.is_empty());
-        machine.read_refs(&located.flatten().collect(), limit)
+        machine.read_refs(&located.flatten().collect(), limit, View::Retained)
     });
     let in_memory = |source| match source {
         MessageSource::Memory(message) => message,

@@ -108,6 +108,7 @@ impl Sample {
         Self {
             time_ms,
             cluster: ClusterBody::new(&app.node, true),
+            position: app.node.cursor().position.get(),
             topics: app.node.topic_infos("", None, TOPICS_MAX).into_iter().map(|topic| app.topic_body(topic)).collect(),
             topic_count: counts.topics,
             now: Timestamp::now().as_millis(),

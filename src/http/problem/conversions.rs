@@ -26,12 +26,16 @@ impl From<WriteError> for Problem {
             WriteError::Stopping => {
                 Self::new(ErrorCode::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
             }
-            WriteError::NotUpgraded { nodes } => Self::new(
-                ErrorCode::NotUpgraded,
-                "Nothing was written. Upgrade or start the nodes that `nodes` lists, run `repl cluster upgrade-format`, \
-                 and try again.",
-            )
-            .with("nodes", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>()),
+            WriteError::NotUpgraded { nodes } => {
+                let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
+                let detail = format!(
+                    "The cluster stays in an older data format until you upgrade or start {}. If a node is lost for good, \
+                     run `repl cluster remove`.",
+                    names.join(" and ")
+                );
+                Self::new(ErrorCode::NotUpgraded, detail)
+                    .with("nodes", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>())
+            }
             WriteError::Unknown { waited } => Self::new(
                 ErrorCode::OutcomeUnknown,
                 format!(

@@ -184,7 +184,7 @@ impl Problem {
             .with("ended", true)
     }
 
-    fn topic_exists(TopicSettings { retention, presence, presence_log, expiry, end }: TopicSettings) -> Self {
+    fn topic_exists(TopicSettings { retention, presence, presence_log, expiry, end, .. }: TopicSettings) -> Self {
         let mut settings = serde_json::Map::new();
         settings.insert("retention".to_owned(), serde_json::json!(RetentionBody::from(retention)));
         settings.insert("presence".to_owned(), presence.into());

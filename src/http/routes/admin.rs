@@ -128,7 +128,7 @@ async fn keep_data(
 }
 
 async fn upgrade_format(State(app): State<Arc<App>>) -> Result<Json<FormatBody>, Problem> {
-    app.node.upgrade_format(Instant::now() + COMMAND_TIMEOUT).await?;
+    app.node.formats().wait_for_newest(Instant::now() + COMMAND_TIMEOUT).await?;
     Ok(Json(FormatBody::new(&app.node)))
 }
 

@@ -22,6 +22,7 @@ use crate::http::requester::Requester;
 use crate::http::server::ResponseRoom;
 use crate::http::{App, ErrorCode, Problem};
 use crate::node::{HistoryError, HistoryPage, HistoryQuery};
+use crate::state::View;
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
 
@@ -119,10 +120,10 @@ pub(crate) async fn page(
     room: ResponseRoom,
 ) -> Result<Response, Problem> {
     let MessagesQuery { after, before, limit, reverse, wants_gzip } = query;
-    let after = app.position_of_cursor(after)?;
-    let before = app.position_of_cursor(before)?;
+    let after = app.position_of_cursor(after).await?;
+    let before = app.position_of_cursor(before).await?;
 
-    let query = HistoryQuery { after, before, limit, reverse };
+    let query = HistoryQuery { after, before, limit, reverse, view: View::Retained };
     let (count, bytes) = app.node.measure_page(&topic.name, query);
     let page_bytes = bytes + count * MESSAGE_FIELDS_BYTES;
     let reservation = room.reserve(page_bytes).await;
@@ -159,15 +160,14 @@ pub(crate) async fn page(
 }
 
 impl App {
-    /// The position of a cursor, which must be from the current epoch.
-    fn position_of_cursor(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
-        match cursor {
-            Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(
-                ErrorCode::ForeignCursor,
-                "The cursor is not part of this cluster's current history. Read without a cursor.",
-            )),
-            cursor => Ok(cursor.map(|cursor| cursor.position)),
+    /// The position of a cursor, which must belong to this cluster's history.
+    async fn position_of_cursor(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
+        let Some(cursor) = cursor else { return Ok(None) };
+        if !self.node.confirm_cursor(cursor, self.write_deadline()).await? {
+            let detail = "The cursor is not part of this cluster's current history. Read without a cursor.";
+            return Err(Problem::new(ErrorCode::ForeignCursor, detail));
         }
+        Ok(Some(cursor.position))
     }
 
     /// A message as a line of JSON.

@@ -57,11 +57,11 @@ pub(crate) struct LineBody<'a> {
     key: Option<Cow<'a, str>>,
 }
 
-/// State for validating `"end": true` in a batch: the topics that earlier lines close, and whether this node has
-/// already caught up with the leader to read their settings.
+/// What a batch's earlier lines have done: which topics they close, and whether they made this node catch up with the
+/// leader.
 #[derive(Debug, Default)]
-struct EndedTopics {
-    topics: BTreeSet<TopicName>,
+struct EarlierLines {
+    ended_topics: BTreeSet<TopicName>,
     has_caught_up_with_leader: bool,
 }
 
@@ -137,9 +137,9 @@ async fn store_lines(
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
     let mut messages = Vec::with_capacity(numbered_lines.len());
-    let mut ended_topics = EndedTopics::default();
+    let mut earlier = EarlierLines::default();
     for (number, text) in numbered_lines {
-        let line = app.parse_and_authorize_line(requester, text, &mut ended_topics).await;
+        let line = app.parse_and_authorize_line(requester, text, &mut earlier).await;
         messages.push(line.map_err(|problem| with_topic_of_line(text, problem.at_line(*number)))?);
     }
 
@@ -192,21 +192,27 @@ impl App {
         &self,
         requester: &Requester,
         text: &[u8],
-        ended_topics: &mut EndedTopics,
+        earlier: &mut EarlierLines,
     ) -> Result<(TopicName, NewMessage), Problem> {
         let (topic, mut message) = parse_line(text, self.options.message_bytes_max)?;
         requester.caller.check_topic_access(Some(Action::Publish), &topic)?;
 
-        if ended_topics.topics.contains(&topic) {
+        if earlier.ended_topics.contains(&topic) {
             return Err(Problem::new(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
         if message.end {
-            Box::pin(self.check_end_permission(&requester.caller, &topic, &mut ended_topics.has_caught_up_with_leader))
+            Box::pin(self.check_end_permission(&requester.caller, &topic, &mut earlier.has_caught_up_with_leader))
                 .await?;
-            ended_topics.topics.insert(topic.clone());
+            earlier.ended_topics.insert(topic.clone());
         }
 
-        self.set_sender_and_keys(&requester.caller, &topic, slice::from_mut(&mut message));
+        self.set_sender_and_keys(
+            &requester.caller,
+            &topic,
+            slice::from_mut(&mut message),
+            &mut earlier.has_caught_up_with_leader,
+        )
+        .await?;
         Ok((topic, message))
     }
 

@@ -84,13 +84,14 @@ pub(crate) async fn set(
         end_after_seconds,
         presence_log,
     } = new;
-    let mut settings: SettingsChange =
+    let settings: SettingsChange =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
-    settings.add_implied_max_age(app.node.topic_defaults().retention);
-    let policy = TopicPolicy { settings, auto_create };
+    let format = app.node.formats().current();
+    let as_stored = |policy| app.node.topic_defaults().policy_in_format(policy, format);
+    let policy = as_stored(TopicPolicy { settings, auto_create });
 
-    if app.node.declared_policy(&pattern).is_some_and(|declared| !declared.is_equivalent(&policy)) {
+    if app.node.declared_policy(&pattern).is_some_and(|declared| !as_stored(declared.clone()).is_equivalent(&policy)) {
         return Err(Problem::policy_declared());
     }
     app.prepare_presence_log_topic(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;

@@ -186,7 +186,7 @@ async fn store_messages(
     if messages.iter().any(|message| message.end) {
         Box::pin(app.check_end_permission(&requester.caller, &topic, &mut false)).await?;
     }
-    app.set_sender_and_keys(&requester.caller, &topic, &mut messages);
+    app.set_sender_and_keys(&requester.caller, &topic, &mut messages, &mut false).await?;
 
     let messages_by_topic = [(&topic, messages.as_slice())];
     let deadline = app.publish_deadline(&messages_by_topic, age).await?;
@@ -390,22 +390,44 @@ impl App {
     /// Derives the idempotency keys to store, and sets the sender if the topic records senders. A sender in the request
     /// is replaced or removed instead of rejected, because programs forward messages with their headers. Only a
     /// backend's is stored, and only in a topic that doesn't record senders.
-    pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
-        let mut scope = None;
+    ///
+    /// `has_caught_up_with_leader` ensures that a request waits for the leader only once.
+    pub(super) async fn set_sender_and_keys(
+        &self,
+        caller: &Caller,
+        topic: &TopicName,
+        messages: &mut [NewMessage],
+        has_caught_up_with_leader: &mut bool,
+    ) -> Result<(), WriteError> {
+        let credential = caller.credential();
         if self.node.stamps_sender(topic) {
-            let subject = caller.credential().and_then(|one| one.identity.subject.as_deref());
+            let subject = credential.and_then(|one| one.identity.subject.as_deref());
             // Setting the sender doesn't change the fingerprint by which a retry is recognized, because another worker
             // of the same backend may send the retry.
             for message in messages.iter_mut() {
                 message.headers = message.headers.with_sender(subject);
             }
-            scope = caller.credential().map(|one| one.key_scope(topic));
-        } else if !caller.is_backend_in(topic) {
+            self.node.derive_idempotency_keys(topic, messages, credential.map(|one| one.key_scope(topic)).as_ref());
+            return Ok(());
+        }
+
+        if !caller.is_backend_in(topic) {
             for message in messages.iter_mut().filter(|message| message.headers.has_sender()) {
                 message.headers = message.headers.with_sender(None);
             }
         }
-        self.node.derive_idempotency_keys(topic, messages, scope.as_ref());
+
+        let has_keys = messages.iter().any(|message| message.key.is_some());
+        let Some(scope) = credential.filter(|_| has_keys).and_then(|one| one.user_key_scope(topic)) else {
+            self.node.derive_idempotency_keys(topic, messages, None);
+            return Ok(());
+        };
+        if !*has_caught_up_with_leader && !self.node.has_only_separate_user_keys() {
+            self.node.read_barrier(self.write_deadline()).await?;
+            *has_caught_up_with_leader = true;
+        }
+        self.node.derive_user_keys(topic, messages, &scope);
+        Ok(())
     }
 
     /// Clears the seq of messages sent to inboxes that the caller may not inspect.

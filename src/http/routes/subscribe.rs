@@ -21,7 +21,7 @@ use super::start_position::{self, After, LastEventId};
 use super::unknown_parameters;
 use crate::broker::Encoding;
 use crate::diagnosis::Names;
-use crate::domain::{Cursor, Epoch, EventId, Pattern, Selection, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, EventId, Pattern, Selection, Timestamp, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::limits::{ClientIp, Limit, Permit, RateLimitKey};
@@ -34,7 +34,7 @@ use crate::http::retry_later::{RetryLater, STREAM_HEADERS, preamble};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, ErrorCode, Problem, REPL_TIME, credentials};
 use crate::node::stream::{KnownVersions, LatestRequest, StreamRequest};
-use crate::node::{NotServing, PresenceTargets, Start, Stream};
+use crate::node::{Node, NotServing, PresenceTargets, Start, Stream};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
 pub(super) const REQUESTED_SELECTORS_MAX: usize = 256;
@@ -192,10 +192,10 @@ impl FromParameters for SelectionQuery {
 
 impl SelectionQuery {
     /// Parses `presenceVersions`: the versions of the member lists that the client already has. They are used only if
-    /// the `after` cursor in the same URL has the current epoch. `Last-Event-ID` can't show that, since it changes
+    /// the `after` cursor in the same URL is not foreign. `Last-Event-ID` can't show that, since it changes
     /// while the URL doesn't. A list with an invalid version is sent in full.
-    fn known_presence_versions(&self, after: After, epoch: Epoch) -> KnownVersions {
-        let is_valid = matches!(after, After::Absolute(Start::Cursor(cursor)) if cursor.epoch == epoch);
+    fn known_presence_versions(&self, after: After, node: &Node) -> KnownVersions {
+        let is_valid = matches!(after, After::Absolute(Start::Cursor(cursor)) if !node.is_foreign(cursor));
         if !is_valid {
             return KnownVersions::Nothing;
         }
@@ -234,9 +234,9 @@ pub(crate) async fn stream_one_topic(
     let request = query.into_stream_request(selection, PresenceTargets::default(), &resume, &requester.caller, &app)?;
 
     // If the client has already received the topic's final message, a 204 stops its `EventSource` from reconnecting.
-    // Only a cursor of the current epoch can show that.
+    // A foreign cursor can't show that.
     if let Start::Cursor(cursor) = request.start
-        && cursor.epoch == app.node.epoch()
+        && !app.node.is_foreign(cursor)
         && request.latest.as_ref().is_none_or(|latest| latest.backlog.is_none())
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
     {
@@ -302,7 +302,7 @@ pub(crate) async fn stream_many_topics(
         return Err(query::invalid("format", "`raw` is for one topic; use `/topics/{topic}/sse`, or `text`"));
     }
 
-    let known_versions = selection.known_presence_versions(query.after, app.node.epoch());
+    let known_versions = selection.known_presence_versions(query.after, &app.node);
     let SelectionQuery { topics, patterns, presence, users, wants_detailed_gaps, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };

@@ -160,7 +160,6 @@ pub(crate) async fn change(
 ) -> Result<Json<TopicBody>, Problem> {
     let change = change.into();
     app.prepare_presence_log_topic(&requester, &change, Selection::topic(topic.name.clone())).await?;
-    app.node.catch_up_if_age_is_implied(&change, app.write_deadline()).await?;
     let topic = app.node.change_topic(topic.name, change, app.write_deadline()).await?;
     Ok(Json(app.topic_body_after_write(topic)))
 }
@@ -229,7 +228,7 @@ impl App {
     }
 
     pub(in crate::http) fn topic_body(&self, info: TopicInfo) -> TopicBody {
-        let TopicSettings { retention, presence, presence_log, expiry, end } = info.settings;
+        let TopicSettings { retention, presence, presence_log, expiry, end, .. } = info.settings;
         let subscribers = self.node.local_stream_count(&info.name);
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {

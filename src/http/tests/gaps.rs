@@ -50,7 +50,7 @@ impl Api {
     }
 
     pub(super) async fn checkpoint(&self) {
-        self.app().node.consensus().export().await.expect("a checkpoint");
+        self.app().node.backup().await.expect("a checkpoint");
     }
 
     async fn keep(&self, topic: &str, messages: u64) {

@@ -49,19 +49,31 @@ async fn a_page_can_start_and_end_at_any_cursor() {
     let between = api.get(&format!("/topics/t/messages?after={second}&before={fourth}")).await;
     assert_eq!(values(&between), [3]);
     assert_eq!(values(&api.get(&format!("/topics/t/messages?before={second}")).await), [1]);
-    let (epoch, _) = second.split_once('-').expect("a cursor");
-    assert_eq!(values(&api.get(&format!("/topics/t/messages?after={epoch}-999")).await), [0_u64; 0]);
 }
 
 #[tokio::test]
-async fn a_cursor_from_another_epoch_is_rejected() {
+async fn a_cursor_from_another_epoch_or_ahead_of_the_cluster_is_rejected() {
     let api = with_values(1..=1).await;
+    let ahead = format!("{}-4", api.app().node.epoch());
     for parameter in ["after", "before"] {
-        let response = api.get(&format!("/topics/t/messages?{parameter}=zzzzzzzz-1")).await;
-        assert_eq!((response.status.as_u16(), response.code().as_str()), (410, "foreign-cursor"));
+        for cursor in ["zzzzzzzz-1", &ahead] {
+            let response = api.get(&format!("/topics/t/messages?{parameter}={cursor}")).await;
+            assert_eq!((response.status.as_u16(), response.code().as_str()), (410, "foreign-cursor"));
+        }
         let response = api.get(&format!("/topics/t/messages?{parameter}=1")).await;
         assert_eq!(response.code(), "invalid-cursor");
     }
+}
+
+#[tokio::test]
+async fn a_gaps_first_available_cursor_is_accepted_even_if_no_message_is_left() {
+    let api = with_values(1..=1).await;
+    api.patch("/topics/t", r#"{"retention":{"maxMessages":0}}"#).await;
+    let epoch = api.app().node.epoch();
+    let mut stream = api.get_raw(&format!("/topics/t/sse?after={epoch}-0"), None).await.into_body();
+    assert!(read_until(&mut stream, "retention").await.contains(&format!(r#""firstAvailable":"{epoch}-3""#)));
+
+    assert_eq!(api.get(&format!("/topics/t/messages?after={epoch}-3")).await.status, StatusCode::OK);
 }
 
 #[tokio::test]

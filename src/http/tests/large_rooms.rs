@@ -9,11 +9,7 @@ use serde_json::json;
 
 use super::presence::{ids, open, presence, with_room};
 use super::*;
-use crate::broker::Encoding;
 use crate::diagnosis::POLL_SERIES;
-use crate::domain::{Selection, TopicName};
-use crate::node::Start;
-use crate::node::stream::StreamRequest;
 
 /// Adds members to `room`, each of whom takes 300 bytes in its list. They stay as long as the returned streams.
 async fn join(api: &Api, numbers: Range<usize>) -> Vec<Body> {
@@ -90,14 +86,9 @@ async fn successive_versions_of_a_member_list_share_most_of_their_memory() {
 }
 
 #[tokio::test]
-async fn a_member_list_is_not_truncated_by_the_library_api_or_by_a_shutdown() {
+async fn a_member_list_is_not_truncated_by_a_shutdown() {
     let api = with_room().await;
     let _members = join(&api, 0..100).await;
-    let mut request = StreamRequest::new(Selection::default(), Encoding::Full, Start::Now);
-    request.presence_targets.topics.insert(TopicName::parse("room").expect("a name"));
-    let chunk = api.app().node.open_stream(request).expect("a stream").next().await.expect("a chunk");
-    assert_eq!(listed(&String::from_utf8_lossy(chunk.as_ref())), 100);
-
     let mut body = api.get_raw("/sse?presence=room", None).await.into_body();
     let begun = read_until(&mut body, "members").await;
     api.app().stop.cancel();

@@ -90,9 +90,9 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
         server.api.post("/topics/t", format!(r#"{{"value":"{value}"}}"#)).await;
         clients[0].read_until(value).await;
     };
-    stream.next().await.expect("repl.ready");
+    stream.next_or_send(None).await.expect("repl.ready");
     publish("second").await;
-    stream.next().await.expect("a message");
+    stream.next_or_send(None).await.expect("a message");
 
     let (sink, sent) = watch::channel(0);
     let sink: Arc<dyn Sink> = Arc::new(sink);

@@ -31,7 +31,7 @@ async fn a_long_expiry_becomes_the_maximum_age_unless_another_age_applies() {
     let expiring = |name: &str, days: u64| json!({ "name": name, "expireAfterSeconds": days * DAY }).to_string();
     let expiry = json!({ "expireAfterSeconds": 90 * DAY }).to_string();
     api.put("/policies/aged:*", json!({ "retention": { "maxAgeSeconds": DAY } }).to_string()).await;
-    api.post("/topics", r#"{"name":"own","retention":{"maxAgeSeconds":60}}"#).await;
+    api.post("/topics", r#"{"name":"own","retention":{"maxAgeSeconds":86400}}"#).await;
 
     for (name, days) in [("new", 90), ("new", 90), ("brief", 1), ("aged:1", 90)] {
         assert_eq!(api.post("/topics", expiring(name, days)).await.code(), "");
@@ -40,11 +40,12 @@ async fn a_long_expiry_becomes_the_maximum_age_unless_another_age_applies() {
         assert_eq!(api.patch(path, expiry.clone()).await.code(), "");
     }
     api.put("/policies/room:*", expiry).await;
+    api.post("/topics", r#"{"name":"room:1"}"#).await;
 
-    for path in ["/topics/new", "/topics/plain", "/topics/bulk:1", "/policies/room:*"] {
+    for path in ["/topics/new", "/topics/plain", "/topics/bulk:1", "/topics/room:1"] {
         assert_eq!(age(path).await, 90 * DAY, "{path}");
     }
-    for (path, expected) in [("/topics/brief", DAY), ("/topics/aged:1", DAY), ("/topics/own", 60)] {
+    for (path, expected) in [("/topics/brief", DAY), ("/topics/aged:1", DAY), ("/topics/own", DAY)] {
         assert_eq!(age(path).await, expected, "{path}");
     }
 

@@ -1,4 +1,4 @@
-//! The header `repl.sender`.
+//! The header `repl.sender`, and the idempotency keys of each sender.
 
 use serde_json::json;
 
@@ -51,5 +51,26 @@ async fn each_sender_has_their_own_idempotency_keys() {
         let request = json(Method::POST, "/topics/chat:1", r#"{"value":"hello","key":"1"}"#);
         let response = api.send_as(&token_of(user, &["chat:*"]), request).await;
         assert_eq!((response.status.as_u16(), response.at("/headers/repl.sender")), (status, json!(user)));
+    }
+}
+
+#[tokio::test]
+async fn users_have_their_own_idempotency_keys_in_every_topic_and_backends_share_theirs() {
+    let api = api().await;
+    let senders = [("ada", "news", false), ("bob", "news", false), ("ada", "news", true)];
+    let workers = [("worker-1", "**", false), ("worker-2", "**", true)];
+
+    for (subject, right, is_repeat) in senders.into_iter().chain(workers) {
+        let before = api.app().node.cursor();
+        let token = token_of(subject, &[right]);
+        let single = json(Method::POST, "/topics/news", r#"{"value":1,"key":"single"}"#);
+        let line = json!({ "topic": "news", "value": 1, "key": "line" });
+        let shared = json!({ "topic": "news", "messages": [{ "value": 1, "key": "shared" }] });
+        for request in [single, ndjson("/messages", line.to_string()), ndjson("/publishes", shared.to_string())] {
+            assert!(api.send_as(&token, request).await.status.is_success());
+        }
+
+        let stored = api.app().node.cursor().position.get() - before.position.get();
+        assert_eq!(stored, if is_repeat { 0 } else { 3 }, "{subject}");
     }
 }

@@ -341,7 +341,8 @@ async fn a_node_that_lags_behind_a_cursor_never_sends_an_earlier_id() {
     let subscriber = Subscriber { auth: Some(expired_token), ..Subscriber::default() };
     let request =
         StreamRequest { subscriber, ..StreamRequest::new(Selection::default(), Encoding::Value, Start::Cursor(ahead)) };
-    let event = node.open_stream(request).expect("a stream").next().await.expect("the event that reports the expiry");
+    let mut stream = node.open_stream(request).expect("a stream");
+    let event = stream.next_or_send(None).await.expect("the event that reports the expiry");
     let event = String::from_utf8_lossy(event.as_ref());
     assert!(event.starts_with(&format!("event: repl.auth\nid: {ahead}\n")), "{event}");
 }

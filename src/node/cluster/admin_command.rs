@@ -29,10 +29,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// How long a leader change waits for the webhook to deliver the outbox rows that only this node has. The admin API's
-/// timeout for a command is twice as long.
-const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Timeout for the effect of a command to become visible on this node.
 const EFFECT_VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -91,21 +87,7 @@ impl Node {
                 self.inner.drain.request_stop();
                 Ok(())
             }
-            command if self.ends_leadership(command) => {
-                let _outbox_paused = self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT).await;
-                self.inner.consensus.execute_locally(command).await
-            }
             command => self.inner.consensus.execute_locally(command).await,
-        }
-    }
-
-    /// Whether executing the command as the leader would make this node give up its leadership.
-    fn ends_leadership(&self, command: AdminCommand) -> bool {
-        let own = self.inner.consensus.node();
-        match command {
-            AdminCommand::TransferLeader { to } => to != Some(own),
-            AdminCommand::Remove { node, .. } => node == own,
-            AdminCommand::Promote { .. } | AdminCommand::Drain { .. } => false,
         }
     }
 

@@ -11,14 +11,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::consensus::{Headroom, SnapshotError};
+use crate::consensus::{BackupLabel, Headroom, SnapshotError};
 use crate::control::backup::{CatchUp, CatchUpError, ENDED_AFTER, Stall, stall};
 use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::node::{DiskCapacity, Node, Observer};
 use crate::state::eviction::OmittedRecords;
 use crate::state::{Command, Machine};
-use crate::storage::{StoreError, VirtualExport};
+use crate::storage::{DataDir, StoreError, VirtualExport};
 use crate::task;
 
 /// How much of a backup is in memory at a time.
@@ -73,9 +73,11 @@ impl Node {
             self.apply_expiry().await;
         }
 
-        let (export, left_out) = match self.inner.consensus.export().await {
+        let is_protected = DataDir::is_protected(self.inner.dir.path());
+        let label = BackupLabel { cluster: self.inner.consensus.cluster(), is_protected };
+        let (export, left_out) = match self.inner.consensus.export(label).await {
             Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_only_node() => {
-                self.inner.consensus.export_intact().await?
+                self.inner.consensus.export_intact(label).await?
             }
             export => (export?, Vec::new()),
         };

@@ -27,9 +27,6 @@ const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a stopping node checks whether a change of voters has finished.
 const VOTER_CHANGE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long the webhook may delay a stop, to deliver the outbox rows that only this node has.
-const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// How long writes in flight may delay a stop: a write waits for up to three disk flushes, and a disk that takes 5 s
 /// for a flush counts as stalled.
 const IN_FLIGHT_WRITES_TIMEOUT: Duration = Duration::from_secs(15);
@@ -80,13 +77,11 @@ impl Node {
         sleep(DRAIN_RESPONSE_GRACE).await;
     }
 
-    /// Lets a change of voters finish and the webhook deliver the outbox rows that only this node has. Then transfers
-    /// leadership, and sends the streams to other nodes. Returns once all streams are closed or have used up their time
-    /// to move, or immediately if no other node can take them.
+    /// Lets a change of voters finish, transfers leadership, and sends the streams to other nodes. Returns once all streams
+    /// are closed or have used up their time to move, or immediately if no other node can take them.
     pub(crate) async fn drain(&self) {
         self.inner.drain.begun.cancel();
-        let voters_changed = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change());
-        let _ = tokio::join!(voters_changed, self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT));
+        let _ = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change()).await;
         self.inner.consensus.transfer_leadership().await;
 
         let nodes = urls(drain_targets(&self.inner.observer.state()));

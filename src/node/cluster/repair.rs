@@ -14,7 +14,7 @@ use crate::domain::{Position, TopicName};
 use crate::health::Finding;
 use crate::node::{HistoryQuery, Inner, Node};
 use crate::rpc::Channel;
-use crate::state::{self, LostTopic, MissingMessages, PackedRows, TopicLoss};
+use crate::state::{self, LostTopic, MissingMessages, PackedRows, TopicLoss, View};
 use crate::storage::{SetAside, StoreError};
 use crate::task;
 use crate::text::with_causes;
@@ -195,7 +195,13 @@ impl Node {
     /// Reads messages for another node's repair. The result is empty if the read fails.
     pub(crate) async fn read_messages(&self, ReadMessages { topic, positions }: ReadMessages) -> PackedRows {
         let after = Some(Position::new(positions.start.get().saturating_sub(1)));
-        let query = HistoryQuery { after, before: Some(positions.end), limit: usize::MAX, reverse: false };
+        let query = HistoryQuery {
+            after,
+            before: Some(positions.end),
+            limit: usize::MAX,
+            reverse: false,
+            view: View::WithBacklog,
+        };
         self.history(&topic, query).await.map(|page| state::pack_for_repair(&page.messages)).unwrap_or_default()
     }
 }

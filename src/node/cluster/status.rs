@@ -7,7 +7,7 @@ use uuid::Uuid;
 use crate::consensus::{Consensus, Role};
 use crate::control::monitor::ClockOffsets;
 use crate::control::{ClusterState, Member, NodeState};
-use crate::domain::{ClockOffset, NodeId, Position};
+use crate::domain::{ClockOffset, NodeId};
 use crate::node::Node;
 
 /// A member of the cluster, as this node sees it.
@@ -20,8 +20,8 @@ pub(crate) struct NodeView {
     /// The `host:port` at which other nodes reach the node.
     pub(crate) peer_addr: String,
     pub(crate) state: NodeState,
-    /// The position of the last message that the node has applied, as of its last response.
-    pub(crate) applied: Position,
+    /// The number of all messages that the node has applied, as of its last response.
+    pub(crate) applied: u64,
     /// For how long the member has been silent, counted at most from the local node's start. `None` if the member
     /// responds.
     pub(crate) silence: Option<Duration>,
@@ -77,7 +77,7 @@ impl NodeView {
             client_url: member.addresses.client,
             peer_addr: member.addresses.peer,
             state: member.state,
-            applied: status.position,
+            applied: status.messages,
             silence: (!responds).then_some(member.status_age),
             lag: responds.then_some(member.lag),
             cpu: if responds { status.cpu } else { None },
@@ -115,7 +115,7 @@ pub(super) mod testing {
             client_url: id.to_string(),
             peer_addr: String::new(),
             state,
-            applied: Position::ZERO,
+            applied: 0,
             silence: None,
             lag: None,
             cpu: None,

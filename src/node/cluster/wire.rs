@@ -335,7 +335,7 @@ mod tests {
             10,
             ["0203613a3108687474703a2f2f6101", "0200"],
         );
-        check_encoding(&ReadIndex, &Some(Progress { index: Some(index), position }), 12, ["", "01010709"]);
+        check_encoding(&ReadIndex, &Some(Progress { index: Some(index), position, messages: 0 }), 12, ["", "01010709"]);
         check_encoding(
             &AdminCommand::Remove { node, force: true },
             &Err(AdminCommandRefused::LastVoter { node }),
@@ -370,8 +370,9 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_status_is_stable() {
-        let (position, version) = (Position::new(9), "1.0".to_owned());
-        let status = Status { position, cpu: Some(0.5), cores: 2, connections: 3, version, draining: true, format: 4 };
+        let version = "1.0".to_owned();
+        let status =
+            Status { messages: 9, cpu: Some(0.5), cores: 2, connections: 3, version, draining: true, format: 4 };
         let (time, report) = (Timestamp::from_millis(1_000), "{}".to_owned());
         check_encoding(
             &GetStatus::default(),

@@ -12,7 +12,7 @@ use tokio::task::yield_now;
 use crate::domain::{Position, TopicName};
 use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
 use crate::node::{CpuAccount, Node, ReadError, history};
-use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit};
+use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit, View};
 
 /// How much of the Mercure hub's history is read at a time to add it to the index.
 const INDEXING_PAGE_LIMIT: PageLimit = PageLimit { messages: 512, bytes: 4 * 1024 * 1024 };
@@ -113,7 +113,7 @@ impl Node {
 
         for (topic, positions) in TopicName::hub_topics().into_iter().zip(&mut index.positions_by_topic) {
             let read = |after, limit| {
-                let range = HistoryRange { after, before: Some(newest.next()), reverse: false };
+                let range = HistoryRange { after, before: Some(newest.next()), reverse: false, view: View::Retained };
                 replica.read(|machine| machine.history(&topic, range, limit)).unwrap_or_default()
             };
 

@@ -13,7 +13,7 @@ use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
 use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{Gap, HistoryScanContext, Machine, MessageRef, MessageSource, Missed, Page, PageLimit};
+use crate::state::{Gap, HistoryScanContext, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, View};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const HISTORY_PAGE_LIMIT: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -174,7 +174,7 @@ impl Replay {
     /// Returns the sources of the next page's messages, and a gap for each topic that has lost a backlog message within
     /// that page.
     fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
-        let Page { sources, more, .. } = machine.read_refs(&self.backlog, HISTORY_PAGE_LIMIT);
+        let Page { sources, more, .. } = machine.read_refs(&self.backlog, HISTORY_PAGE_LIMIT, View::Retained);
         let end = if more { sources.last().map(MessageSource::position) } else { None };
         let covered = self.backlog.iter().take_while(|message| end.is_none_or(|end| message.position <= end));
 
@@ -182,7 +182,7 @@ impl Replay {
         for MessageRef { topic, position } in covered {
             if sources.binary_search_by_key(position, MessageSource::position).is_err() {
                 gaps.entry(topic.clone()).or_insert_with(|| {
-                    let missed = machine.loss_reason(topic, *position);
+                    let missed = machine.loss_reason(topic, *position, View::Retained);
                     Gap { deleted: matches!(missed, Some(Missed::Deleted { .. })), missed }
                 });
             }

@@ -1,6 +1,4 @@
 //! Control events of a stream: gaps (missed messages), keep-alive, end, and move to another node.
-//!
-//! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
 use std::time::Duration;
 
@@ -134,7 +132,7 @@ impl Stream {
             *with_gap = true;
         }
         if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.presence_watch) {
-            // The client's cursor is from another epoch, so its versions of the member lists are invalid too.
+            // The client's cursor is foreign, so its versions of the member lists are invalid too.
             watch.known_versions = KnownVersions::Nothing;
         }
         if self.hub().is_some_and(HubStreamState::ends_at_gap) {

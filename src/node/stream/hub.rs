@@ -9,7 +9,7 @@ use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::StreamFilter;
 use crate::node::presence::PresenceGuard;
 use crate::node::{Node, PresenceUser, ReadError};
-use crate::state::{HistoryScan, WantedMessages};
+use crate::state::{HistoryScan, View, WantedMessages};
 
 /// The parameters of a stream of the hub. See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
@@ -98,7 +98,9 @@ impl Stream {
         // Gaps are read after the search, so that they include updates that were evicted during it.
         let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
             let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
-            let kept = updates.iter().find(|update| machine.loss_reason(&update.topic, update.position).is_none());
+            let kept = updates
+                .iter()
+                .find(|update| machine.loss_reason(&update.topic, update.position, View::Retained).is_none());
             let first = || {
                 HistoryScan::new(Arc::clone(&self.selection), WantedMessages::After(after), upto)
                     .finish(machine)

@@ -102,7 +102,7 @@ impl Stream {
     pub(super) fn start_latest(&mut self, start: Start, from: Position) {
         self.registration.record_start(Position::ZERO);
         self.position = match start {
-            Start::Cursor(cursor) if cursor.epoch == self.node.epoch() => cursor.position,
+            Start::Cursor(cursor) if !self.node.is_foreign(cursor) => cursor.position,
             Start::Cursor(_) | Start::Now | Start::Earliest | Start::Since(_) => return self.forget_cursor(),
         };
         if self.position > from { self.begin_waiting_for_cursor() } else { self.request_round() }
@@ -174,7 +174,7 @@ impl Stream {
 
         if since == Position::ZERO && !is_resumed {
             self.push_control(&Control::Reset {});
-            self.rearm_ready_event();
+            self.has_sent_ready_event = false;
         }
     }
 

@@ -85,8 +85,7 @@ impl Node {
             after = *last;
 
             let now = Instant::now();
-            let position = self.inner.broker.position();
-            let views = page.iter().map(|(id, record)| record.view(*id, position, now));
+            let views = page.iter().map(|(id, record)| record.view(*id, |position| self.messages_after(position), now));
             found.extend(views.filter(is_wanted).take(list.limit - found.len()).map(StreamSummary::from));
             yield_now().await;
         }

@@ -9,8 +9,6 @@
 //!
 //! A stream of the [latest] values has *rounds* in place of the topic search and history.
 //!
-//! A cursor is a position plus an epoch, which changes when a cluster is restored.
-//!
 //! Invariants:
 //! - A `raw` stream that has to end before its topic's final message always signals an error. If it has sent only part
 //!   of an event by then, it aborts the connection.
@@ -41,6 +39,7 @@ mod request;
 mod shared_list;
 mod sink;
 mod topic_search;
+mod waiting;
 mod window;
 
 use std::pin::Pin;
@@ -77,18 +76,16 @@ pub(crate) use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::topic_search::UnreadTopicSearch;
+use self::waiting::VALIDATE_CURSOR_AFTER;
 pub(super) use self::window::ReplayMemoryBudget;
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceUser};
 use super::{CpuAccount, Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
-use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Feed, Sink, Subscription};
+use crate::broker::{Chunk, Cut, Delivery, Encoding, Feed, Sink, Subscription};
 use crate::control::readiness::serves_streams;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
-
-/// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
-const VALIDATE_CURSOR_AFTER: Duration = Duration::from_secs(2);
 
 /// How long to wait for the leader to answer a short request, such as one for its commit index.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -313,38 +310,10 @@ impl Stream {
         self.node.charge_cpu_time(self.cpu_account, micros)
     }
 
-    /// Whether the stream has sent all messages so far. It then gets new messages from the broker, even if their topics
-    /// don't retain them.
-    pub(crate) fn is_caught_up(&mut self) -> bool {
-        matches!(self.phase, Phase::Live)
-            && self.output_queue.is_empty()
-            && self.subscription.resume_position().is_some()
-    }
-
-    /// Makes the stream send `repl.ready` again if it falls behind and catches up.
-    pub(crate) fn rearm_ready_event(&mut self) {
-        self.has_sent_ready_event = false;
-    }
-
-    /// Returns the next chunk, which is never empty. Only a raw stream spreads an event over several chunks. Returns
-    /// `None` if the stream has ended, and the client should resume. Not cancel-safe: if the future is dropped, drop
-    /// the stream too.
-    pub(crate) async fn next(&mut self) -> Option<Chunk> {
-        let first = self.next_or_send(None).await?;
-        if !self.output_queue.is_within_event() {
-            return Some(first);
-        }
-
-        let mut whole = ChunkBuffer::default();
-        whole.push(first.as_ref());
-        while let Some(chunk) = self.output_queue.pop() {
-            whole.push(self.record_sent(chunk).as_ref());
-        }
-        Some(whole.freeze())
-    }
-
-    /// Returns the next chunk to write, or `None` at the stream's end. A long member list takes several chunks. While
-    /// this call waits, the broker may write live messages straight to `connection`.
+    /// Returns the next chunk to write, which is never empty, or `None` at the stream's end. A long member list takes
+    /// several chunks. While this call waits, the broker may write live messages straight to `connection`.
+    ///
+    /// Not cancel-safe: if the future is dropped, drop the stream too.
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if let Some(latest) = &mut self.latest {
             latest.lag.end_write();
@@ -391,7 +360,10 @@ impl Stream {
             let step = match self.phase {
                 // These futures are boxed so that they take no memory while the stream is live, which it is most of the
                 // time.
-                Phase::Waiting { .. } => Box::pin(self.wait_until_cursor_applied()).await,
+                Phase::Waiting { .. } => {
+                    Box::pin(self.wait_until_cursor_applied()).await;
+                    Ok(())
+                }
                 Phase::TopicSearch(_) => {
                     Box::pin(self.continue_topic_search()).await;
                     Ok(())
@@ -501,49 +473,6 @@ impl Stream {
             Kind::Plain | Kind::Raw(_) => {}
         }
         self.queue(frames);
-    }
-
-    fn begin_waiting_for_cursor(&mut self) {
-        self.phase = Phase::Waiting { since: Instant::now() };
-    }
-
-    async fn wait_until_cursor_applied(&mut self) -> Result<(), ReadError> {
-        let Phase::Waiting { since } = self.phase else { return Ok(()) };
-        let seen = self.position;
-        let mut progress = self.node.inner.consensus.progress();
-        let caught_up = async {
-            // The wait can't fail, because the channel's sender lives as long as the node.
-            let _ = progress.wait_for(|progress| progress.position >= seen).await;
-        };
-
-        tokio::select! {
-            () = caught_up => self.catch_up(GapReason::Retention),
-            () = sleep_until(since + VALIDATE_CURSOR_AFTER) => {
-                if let Some(committed) = self.node.commit_progress_since(since).await && committed.position < seen {
-                    self.node.inner.rollback_warning.report(seen);
-                    self.abandon_cursor();
-                } else {
-                    self.begin_waiting_for_cursor();
-                }
-            }
-            () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
-            () = wait_for_revocation(self.auth.as_deref()) => {}
-        }
-        Ok(())
-    }
-
-    /// Continues without the client's cursor, which is ahead of the whole cluster.
-    fn abandon_cursor(&mut self) {
-        if self.is_latest() {
-            return self.forget_cursor();
-        }
-
-        let cursor = self.cursor();
-        self.position = self.subscription.resubscribe();
-        self.registration.record_start(self.position);
-        self.announce_gap(cursor, GapReason::Epoch, &[], self.position.next());
-        self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
     }
 
     /// Switches to live delivery. The client must have everything up to [`Self::position`], where the subscription

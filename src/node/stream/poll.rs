@@ -136,7 +136,7 @@ impl Poll {
                 }
             }
             Control::Reset {} if self.knows_cluster_is_empty => return,
-            // The client's cursor is from another epoch, so the token from its previous poll is invalid too.
+            // The client's cursor is foreign, so the token from its previous poll is invalid too.
             Control::Gap { reason: GapReason::Epoch, .. } => self.previous_token = None,
             Control::Gap { .. }
             | Control::Reset {}

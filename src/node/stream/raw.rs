@@ -12,6 +12,7 @@ use crate::broker::{Chunk, Cut};
 use crate::diagnosis::EndReason;
 use crate::domain::TopicName;
 use crate::node::history::HistoryQuery;
+use crate::state::View;
 
 /// The longest time between heartbeats on a raw stream. Its readers are generic HTTP clients, which may time out soon:
 /// httpx does after 5 s of silence.
@@ -71,7 +72,7 @@ impl Stream {
     /// Recognizes a run of AG-UI by the topic's oldest message. A resumed stream may have no event before its error.
     pub(crate) async fn detect_ag_ui_from_history(&mut self, topic: &TopicName) {
         let Kind::Raw(raw) = &mut self.kind else { return };
-        let oldest = HistoryQuery { after: None, before: None, limit: 1, reverse: false };
+        let oldest = HistoryQuery { after: None, before: None, limit: 1, reverse: false, view: View::Retained };
         let Ok(page) = self.node.history(topic, oldest).await else { return };
         if page.messages.iter().any(|message| Cut::is_ag_ui_data(frame::unquoted(message.value.as_str()).as_bytes())) {
             raw.is_ag_ui = Some(true);

@@ -13,6 +13,7 @@ use crate::broker::frame::AuthReason;
 use crate::broker::{Chunk, Cut, frame};
 use crate::domain::{Cursor, Part, Position};
 use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
+use crate::state::View;
 
 /// How many messages are read at a time to reassemble an event. This many parts are about as large as a page of
 /// history.
@@ -179,7 +180,8 @@ impl Stream {
     async fn read_parts(&self, after: Option<Position>, before: Position, reverse: bool) -> Result<HistoryPage, Cut> {
         self.charge_cpu_time(PAGE_READ_CPU_MICROS).await;
         let topic = self.selection.topics.iter().next().expect("a raw stream has one topic");
-        let query = HistoryQuery { after, before: Some(before), limit: MESSAGES_PER_PAGE, reverse };
+        let query =
+            HistoryQuery { after, before: Some(before), limit: MESSAGES_PER_PAGE, reverse, view: View::Retained };
         self.node.history(topic, query).await.map_err(|error| match error {
             HistoryError::TopicNotFound => Cut::Deleted,
             HistoryError::Storage(error) => {

@@ -131,18 +131,21 @@ impl Node {
     /// The open streams of this node with a number above `after`, in order.
     pub(crate) fn streams(&self, mut after: u64, limit: usize, slow_only: bool) -> Vec<StreamView> {
         let now = Instant::now();
-        let position = self.inner.broker.position();
 
         let mut found = Vec::new();
         while found.len() < limit {
             let page = self.inner.streams.page_after(after);
             let Some((last, _)) = page.last() else { break };
             after = *last;
-            let views = page.iter().map(|(id, record)| record.view(*id, position, now));
+            let views = page.iter().map(|(id, record)| record.view(*id, |position| self.messages_after(position), now));
             found.extend(views.filter(|view| !slow_only || view.is_slow()));
         }
         found.truncate(limit);
         found
+    }
+
+    pub(in crate::node) fn messages_after(&self, position: Position) -> u64 {
+        self.inner.consensus.replica().read(|machine| machine.messages_after(position))
     }
 }
 
@@ -269,7 +272,12 @@ impl TrackedStream {
         self.metadata.user.as_ref().map(|user| (lookup_hash(user), id))
     }
 
-    pub(in crate::node) fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
+    pub(in crate::node) fn view(
+        &self,
+        id: u64,
+        messages_after: impl FnOnce(Position) -> u64,
+        now: Instant,
+    ) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
         let sent_at = self.write_pending_since();
@@ -280,7 +288,7 @@ impl TrackedStream {
             since: self.since,
             phase,
             bytes: read(&self.bytes),
-            behind: if is_up_to_date { 0 } else { newest.get().saturating_sub(read(&self.position)) },
+            behind: if is_up_to_date { 0 } else { messages_after(Position::new(read(&self.position))) },
             blocked: sent_at.map(|sent_at| now.saturating_duration_since(sent_at)).unwrap_or_default(),
         }
     }
@@ -306,6 +314,11 @@ impl Registration {
     pub(super) fn record_start(&self, after: Position) {
         self.record.position.store(after.get(), Ordering::Relaxed);
         self.record.started_after.store(after.get(), Ordering::Release);
+    }
+
+    /// Records that the stream looks for another start position.
+    pub(super) fn forget_start(&self) {
+        self.record.started_after.store(NOT_STARTED, Ordering::Release);
     }
 
     /// Records for diagnostics that, up to this position, the stream omits messages that their topics no longer retain.
@@ -371,7 +384,7 @@ mod tests {
     /// Whether the only stream is slow, and how far it is behind, with the cluster at 10.
     fn view(registry: &StreamRegistry) -> (bool, u64) {
         let [(id, record)] = &*registry.page_after(0) else { panic!("one stream") };
-        let view = record.view(*id, Position::new(10), Instant::now());
+        let view = record.view(*id, |position| 10 - position.get(), Instant::now());
         (view.is_slow(), view.behind)
     }
 

@@ -19,8 +19,8 @@ pub(super) struct UnreadTopicSearch {
     scan: HistoryScan,
     upto: Position,
     gap_reason: GapReason,
-    /// The client's cursor if it is from another epoch, which is reported as a gap.
-    other_epoch_cursor: Option<Cursor>,
+    /// The client's cursor if it is [foreign](crate::node::cursors), which is reported as a gap.
+    foreign_cursor: Option<Cursor>,
     /// The pending request for a share of the node's memory budget, which a stream needs to replay very many topics at
     /// once.
     pending_reservation: Option<oneshot::Receiver<MemoryReservation>>,
@@ -30,7 +30,7 @@ pub(super) struct UnreadTopicSearch {
 impl Stream {
     /// Enters the stream's first phase. `from` is the position at which its subscription to the broker begins.
     pub(super) fn start(&mut self, start: Start, tail: Option<u64>, from: Position) {
-        let (wanted, other_epoch_cursor) = match (start, tail) {
+        let wanted = match (start, tail) {
             (Start::Now, None) => {
                 self.registration.record_start(from);
                 return self.go_live();
@@ -41,25 +41,30 @@ impl Stream {
                 if self.selection.topics.len() > 1 || !self.selection.patterns.is_empty() {
                     self.registration.record_retained_messages_omitted(from);
                 }
-                (WantedMessages::Tail(count), None)
+                WantedMessages::Tail(count)
             }
-            (Start::Earliest, _) => (WantedMessages::Retained, None),
-            (Start::Since(time), _) => (WantedMessages::Since(time), None),
-            (Start::Cursor(cursor), _) if cursor.epoch != self.node.epoch() => (WantedMessages::Retained, Some(cursor)),
+            (Start::Earliest, _) => WantedMessages::Retained,
+            (Start::Since(time), _) => WantedMessages::Since(time),
+            (Start::Cursor(cursor), _) if self.node.is_foreign(cursor) => {
+                return self.start_with_foreign_cursor(cursor, from);
+            }
             (Start::Cursor(Cursor { position, .. }), _) => {
                 self.position = position;
                 self.registration.record_start(position);
                 if position > from {
                     return self.begin_waiting_for_cursor();
                 }
-                (WantedMessages::After(position), None)
+                WantedMessages::After(position)
             }
         };
+        self.begin_topic_search(self.new_topic_search(wanted, from, GapReason::Retention));
+    }
 
-        self.begin_topic_search(UnreadTopicSearch {
-            other_epoch_cursor,
-            ..self.new_topic_search(wanted, from, GapReason::Retention)
-        });
+    /// Reports a gap, and then sends all retained messages up to `from`.
+    pub(super) fn start_with_foreign_cursor(&mut self, cursor: Cursor, from: Position) {
+        self.registration.forget_start();
+        let search = self.new_topic_search(WantedMessages::Retained, from, GapReason::Retention);
+        self.begin_topic_search(UnreadTopicSearch { foreign_cursor: Some(cursor), ..search });
     }
 
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
@@ -97,14 +102,7 @@ impl Stream {
 
     fn new_topic_search(&self, wanted: WantedMessages, upto: Position, gap_reason: GapReason) -> UnreadTopicSearch {
         let scan = HistoryScan::new(Arc::clone(&self.selection), wanted, upto);
-        UnreadTopicSearch {
-            scan,
-            upto,
-            gap_reason,
-            other_epoch_cursor: None,
-            pending_reservation: None,
-            reservation: None,
-        }
+        UnreadTopicSearch { scan, upto, gap_reason, foreign_cursor: None, pending_reservation: None, reservation: None }
     }
 
     fn begin_topic_search(&mut self, search: UnreadTopicSearch) {
@@ -135,7 +133,7 @@ impl Stream {
             return;
         }
 
-        let UnreadTopicSearch { upto, gap_reason, other_epoch_cursor, .. } = **search;
+        let UnreadTopicSearch { upto, gap_reason, foreign_cursor, .. } = **search;
         let topics_max = search.reservation.as_ref().map_or(UNRESERVED_TOPICS_MAX, |reservation| reservation.topics);
         match self.node.inner.consensus.replica().read(|machine| search.scan.step(machine)) {
             ControlFlow::Continue(search_cost) => {
@@ -173,7 +171,7 @@ impl Stream {
 
                 self.phase = Phase::History { upto, gap_reason };
                 self.start_after(found.start_after, upto);
-                self.announce_found_gaps(found, upto, gap_reason, other_epoch_cursor);
+                self.announce_found_gaps(found, upto, gap_reason, foreign_cursor);
             }
         }
     }
@@ -191,14 +189,14 @@ impl Stream {
         found: HistoryScanResult,
         upto: Position,
         gap_reason: GapReason,
-        other_epoch_cursor: Option<Cursor>,
+        foreign_cursor: Option<Cursor>,
     ) {
         let HistoryScanResult { first_readable: first, gaps, has_unnamed_gap, truncated_topics: truncated, .. } = found;
         let gaps = gaps.into_vec();
         let truncated = truncated.into_vec();
         let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
 
-        if let Some(cursor) = other_epoch_cursor {
+        if let Some(cursor) = foreign_cursor {
             self.announce_gap(cursor, GapReason::Epoch, &[], next);
         } else if self.is_revoked() {
             // A revoked stream reports no gaps. Rewind its cursor, so that the client learns of them when it resumes.

@@ -3,7 +3,7 @@
 mod streams;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -56,6 +56,7 @@ async fn starting_node(tasks: Supervisor, adjust: impl FnOnce(&mut NodeSettings)
         new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
         sender_patterns: Vec::new(),
         user_history_bytes: 1024 * 1024,
+        webhook_topics: BTreeSet::new(),
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
         protection: Protection::Waived,

@@ -29,7 +29,7 @@ async fn open(node: &Node, format: Encoding) -> Stream {
 }
 
 async fn next(stream: &mut Stream) -> Option<String> {
-    let chunk = timeout(WAIT_TIMEOUT, stream.next()).await.expect("a chunk or the end in time")?;
+    let chunk = timeout(WAIT_TIMEOUT, stream.next_or_send(None)).await.expect("a chunk or the end in time")?;
     Some(String::from_utf8_lossy(chunk.as_ref()).into_owned())
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::domain::{NewMessage, Position, Retention, Selection, TopicName};
+use crate::domain::{NewMessage, Position, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::{BatchItem, Command, ItemRefusal, Machine, OutboxBatch, OutboxRow, Refusal, Reply};
@@ -33,7 +33,7 @@ impl Node {
         messages: Vec<(TopicName, NewMessage)>,
         deadline: Instant,
     ) -> Result<Vec<BatchItem>, WriteError> {
-        self.wait_for_declared_policies(deadline).await?;
+        self.wait_for_startup(deadline).await?;
         let replica = self.inner.consensus.replica();
         let new_topics = &self.inner.settings.new_topics;
         let mut items: Vec<_> =
@@ -101,22 +101,6 @@ impl Node {
     /// The last batch of the outbox that this node has applied.
     pub(crate) fn outbox_batch(&self) -> Arc<OutboxBatch> {
         self.inner.consensus.replica().read(Machine::outbox_batch)
-    }
-
-    /// Counts the leading `items` that can be published before retention evicts a message of `topics` that is newer
-    /// than `position`. The outbox uses this to avoid evicting messages that the webhook has yet to deliver. An
-    /// eviction is ignored if `counts_as_eviction` returns false for the topic's retention and the new message's size.
-    pub(crate) fn items_before_eviction(
-        &self,
-        items: &[BatchItem],
-        topics: &Selection,
-        position: Position,
-        counts_as_eviction: fn(Retention, usize) -> bool,
-    ) -> usize {
-        self.inner
-            .consensus
-            .replica()
-            .read(|machine| machine.items_before_eviction(items, topics, position, counts_as_eviction))
     }
 
     /// The position of a topic's newest message.

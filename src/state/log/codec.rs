@@ -39,39 +39,49 @@ pub(crate) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T,
     Ok(value)
 }
 
-/// Appends the fields that a later format version added. Defaults are omitted, so that the old encoding is unchanged.
-pub(in crate::state) fn append_extension<T: Serialize + Default + PartialEq>(bytes: Vec<u8>, added: &T) -> Vec<u8> {
-    if *added == T::default() { bytes } else { append(bytes, added) }
+/// A row to which later format versions have added fields, in the order of those versions. Trailing defaults are
+/// omitted, so that the older encodings are unchanged.
+pub(in crate::state) struct ExtendedRow {
+    bytes: Vec<u8>,
+    /// The length without the trailing defaults.
+    needed_bytes: usize,
 }
 
-/// Reads a value without a version, and the fields that [`append_extension`] appended.
+impl ExtendedRow {
+    pub(in crate::state) fn new(bytes: Vec<u8>) -> Self {
+        Self { needed_bytes: bytes.len(), bytes }
+    }
+
+    pub(in crate::state) fn with<T: Serialize + Default + PartialEq>(self, added: &T) -> Self {
+        let bytes = append(self.bytes, added);
+        let needed_bytes = if *added == T::default() { self.needed_bytes } else { bytes.len() };
+        Self { bytes, needed_bytes }
+    }
+
+    pub(in crate::state) fn finish(mut self) -> Vec<u8> {
+        self.bytes.truncate(self.needed_bytes);
+        self.bytes
+    }
+}
+
+/// Reads the next fields of an [`ExtendedRow`], and moves `rest` past them.
+pub(in crate::state) fn take_extension<T: DeserializeOwned + Default>(rest: &mut &[u8]) -> Result<T, CodecError> {
+    if rest.is_empty() {
+        return Ok(T::default());
+    }
+    let (added, remaining) = take(rest)?;
+    *rest = remaining;
+    Ok(added)
+}
+
+/// Reads an [`ExtendedRow`] that has no version, and was extended once.
 pub(in crate::state) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default>(
     bytes: &[u8],
 ) -> Result<(T, U), CodecError> {
-    let (value, rest) = take(bytes)?;
-    Ok((value, if rest.is_empty() { U::default() } else { decode_unversioned(rest)? }))
-}
-
-/// Appends the fields that two successive format versions added. Trailing defaults are omitted, so that the older
-/// encodings are unchanged.
-pub(in crate::state) fn append_two_extensions<T, U>(bytes: Vec<u8>, earlier: &T, later: &U) -> Vec<u8>
-where
-    T: Serialize + Default + PartialEq,
-    U: Serialize + Default + PartialEq,
-{
-    if *later == U::default() { append_extension(bytes, earlier) } else { append(append(bytes, earlier), later) }
-}
-
-/// Reads a value without a version, and the fields that [`append_two_extensions`] appended.
-pub(in crate::state) fn decode_with_two_extensions<T, U, V>(bytes: &[u8]) -> Result<(T, U, V), CodecError>
-where
-    T: DeserializeOwned,
-    U: DeserializeOwned + Default,
-    V: DeserializeOwned + Default,
-{
-    let (value, rest) = take(bytes)?;
-    let (earlier, later) = if rest.is_empty() { Default::default() } else { decode_extended(rest)? };
-    Ok((value, earlier, later))
+    let (value, mut rest) = take(bytes)?;
+    let added = take_extension(&mut rest)?;
+    expect_end(rest)?;
+    Ok((value, added))
 }
 
 pub(in crate::state) fn append<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {

@@ -1,5 +1,7 @@
 //! The commands that nodes propose to the Raft log.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::FormatVersion;
@@ -72,6 +74,8 @@ pub(crate) enum Command {
         epoch: Epoch,
         to: Position,
     },
+    /// Says which topics keep their evicted messages for the webhook. Without patterns, it frees the backlog.
+    SetWebhookTopics(BTreeSet<Pattern>),
 
     /// Creates a ticket, or replaces the one with this id.
     CreateTicket {
@@ -141,8 +145,8 @@ macro_rules! names {
 
 names! {
     CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishWithWriterSeq PublishItems
-    PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissingTopics
-    ClearPresence AllocateNodeId Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
+    PublishOutboxBatch AdvanceWebhookCursor SetWebhookTopics CreateTicket Revoke LiftRevocation UpdatePresence
+    JoinMissingTopics ClearPresence AllocateNodeId Tick RecordDigest Upgrade EvictIdempotencyKeys SetLimits
 }
 
 impl Command {
@@ -183,7 +187,9 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllocateNodeId => false,
             // Instead of retrying these commands, the leader checks again whether they are needed.
-            Self::Upgrade(_) | Self::EvictIdempotencyKeys { .. } | Self::SetLimits(_) => false,
+            Self::Upgrade(_) | Self::EvictIdempotencyKeys { .. } | Self::SetLimits(_) | Self::SetWebhookTopics(_) => {
+                false
+            }
         }
     }
 

@@ -85,6 +85,18 @@ fn the_encoding_of_format_version_11_is_stable() {
 }
 
 #[test]
+fn the_encoding_of_format_version_12_is_stable() {
+    let expected: [(Command, &[u8]); 2] = [
+        (Command::Upgrade(FormatVersion::V12), &[12, 21]),
+        (Command::SetWebhookTopics([Pattern::parse("a").expect("a pattern")].into()), &[12, 22, 1, 1, b'a']),
+    ];
+    for (command, bytes) in expected {
+        assert_eq!(command.encode().as_bytes(), bytes, "{command:?}");
+        assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
+    }
+}
+
+#[test]
 fn a_settings_extension_around_an_unsupported_or_nested_command_fails_to_parse() {
     let nested = [[9].as_slice(), &[15, 2].repeat(100_000)].concat();
     for bytes in [vec![9, 15, 2, 5, 0, 0, 0], nested] {

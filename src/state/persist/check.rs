@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::digest::Digest;
 use super::name_hashes::NameHashes;
 use super::restore::{Inconsistency, RestoreError};
-use super::rows::{self, MetaRow, PolicyCounters, RowKey, TopicRow};
+use super::rows::{self, MetaRow, PolicyCounters, RowKey, TopicRow, TopicRowExtensions};
 use crate::domain::{LogIndex, Position, Timestamp, lookup_hash};
 use crate::state::access::{RevocationItem, TicketItem};
 use crate::state::log::codec::{self, CodecError};
@@ -55,28 +55,29 @@ impl Machine {
         let MetaRow { applied, position, time, .. } = meta;
         let mut contents = CheckpointSummary { applied, position, time, topics: 0, messages: 0 };
 
-        topics.read(&mut rows, |_, topic| {
+        topics.read(&mut rows, |_, topic, _| {
             contents.topics += usize::from(!topic.name.is_hub());
             Ok(())
         })?;
-        topics.read_again(|id, topic| {
+        topics.read_again(|id, topic, added| {
             ensure(topic.last_position <= position, Inconsistency::Messages(id))?;
-            contents.messages += rows.check_messages(id, topic)?;
+            contents.messages += rows.check_messages(id, topic)?.saturating_sub(added.held_messages);
             Ok(())
         })?;
-        topics.read_again(|id, topic| rows.check_keys(id, topic))?;
+        topics.read_again(|id, topic, _| rows.check_keys(id, topic))?;
         let mut with_members = rows.check_row_sets(format, &meta, added.policies)?;
         rows.finish()?;
 
         if !with_members.is_empty() {
-            topics
-                .read_again(|id, topic| ensure(!with_members.remove(&id) || topic.presence, Inconsistency::Presence))?;
+            topics.read_again(|id, topic, _| {
+                ensure(!with_members.remove(&id) || topic.presence, Inconsistency::Presence)
+            })?;
             ensure(with_members.is_empty(), Inconsistency::Presence)?;
         }
 
         // The search for duplicate names may need more passes than the checks above have made.
         while !topics.names.is_done() {
-            topics.read_again(|_, _| Ok(()))?;
+            topics.read_again(|_, _, _| Ok(()))?;
         }
         Ok(contents)
     }
@@ -93,19 +94,19 @@ impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicRowScann
     fn read(
         &mut self,
         rows: &mut RowCursor<impl Iterator<Item = RowResult<E>>>,
-        mut visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
+        mut visit: impl FnMut(TopicId, &TopicRow, &TopicRowExtensions) -> Result<(), RestoreError<E>>,
     ) -> Result<(), RestoreError<E>> {
         let expected = self.meta.topics;
         let mut found = 0;
         while let Some(RowKey::Topic(id)) = rows.key {
-            let (topic, ..) = rows.decode_and_advance(rows::decode_topic)?;
+            let (topic, _, added) = rows.decode_and_advance(rows::decode_topic)?;
             found += 1;
 
             // Names beyond the expected count are not checked for duplicates, which keeps memory bounded. The wrong
             // count is reported below.
             let is_unique = found > expected || self.names.add(&topic.name);
             ensure(is_unique && id < self.meta.next_topic, Inconsistency::Topic(id))?;
-            visit(id, &topic)?;
+            visit(id, &topic, &added)?;
         }
 
         self.names.end_pass();
@@ -114,7 +115,7 @@ impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicRowScann
 
     fn read_again(
         &mut self,
-        visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
+        visit: impl FnMut(TopicId, &TopicRow, &TopicRowExtensions) -> Result<(), RestoreError<E>>,
     ) -> Result<(), RestoreError<E>> {
         let mut rows = RowCursor::new((self.reopen_rows)().map_err(RestoreError::Read)?)?;
         rows.decode_and_advance(rows::decode_meta)?;
@@ -137,7 +138,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> RowCursor<I> {
         Ok(cursor)
     }
 
-    /// Checks a topic's messages against its row, and returns how many it retains.
+    /// Checks a topic's messages against its row, and returns how many it keeps.
     fn check_messages(&mut self, id: TopicId, topic: &TopicRow) -> Result<u64, RestoreError<E>> {
         let mut seqs = topic.first_seq.get()..topic.next_seq.get();
         let mut last_position = topic.evicted.position;

@@ -49,7 +49,7 @@ impl Machine {
         let frozen = self.payloads.freeze(self.position)?;
 
         // If a topic retains no message from before the frozen memtable, all of its stored messages can be deleted.
-        let deletion = |topic: &Topic| match topic.retained.oldest() {
+        let deletion = |topic: &Topic| match topic.kept.oldest() {
             Some(oldest) if frozen.messages.starts_after(oldest.position) => {
                 (topic.id, PackedRowDeletion::Before(oldest.position.get()))
             }
@@ -153,8 +153,11 @@ impl Machine {
             policies,
             summaries,
             outbox: self.outbox_batch(),
-            webhook: self.webhook,
+            webhook: self.webhook.cursor,
             limits: self.limits,
+            jumps: self.jumps.clone(),
+            webhook_topics: self.webhook.topics.clone(),
+            user_keys_since: self.user_keys_since,
         }
     }
 }
@@ -164,8 +167,8 @@ pub(in crate::state) fn encoded_row(topic: &Topic) -> Vec<u8> {
 }
 
 pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
-    let seqs = topic.retained.numbers();
-    let sums = topic.retained.sums();
+    let seqs = topic.kept.numbers();
+    let sums = topic.kept.sums();
     let keys = topic.keys.retained();
     TopicRow {
         name: topic.name.clone(),
@@ -173,7 +176,7 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
         presence: topic.settings.presence,
         created_at: topic.created_at,
         predecessor_positions: topic.predecessor_positions(),
-        evicted: topic.evicted,
+        evicted: topic.dropped,
         last_position: topic.last_position(),
         first_seq: Seq::new(seqs.start),
         next_seq: Seq::new(seqs.end),

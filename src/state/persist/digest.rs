@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::checkpoint;
 use super::rows::{self, RowKey};
 use crate::domain::{EventType, LogIndex, Message, Position, TopicName};
-use crate::state::Machine;
 use crate::state::topics::topic::{Topic, TopicId};
+use crate::state::{Machine, View};
 
 /// The digest of one item, or the sum of many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -167,12 +167,13 @@ impl Machine {
         Some(&self.topics.by_id(id)?.name)
     }
 
-    /// The digests of up to `limit` retained messages of a topic, with positions after `after` and up to `up_to`.
+    /// The digests of up to `limit` kept messages of a topic, with positions after `after` and up to `up_to`.
     pub(crate) fn message_digests(&self, id: TopicId, after: Position, up_to: Position, limit: usize) -> TopicDigest {
         let Some(topic) = self.topics.by_id(id) else { return TopicDigest::default() };
-        let messages = topic.retained.range(topic.seq_after(after.min(up_to))..topic.seq_after(up_to)).take(limit);
+        let kept = topic.view(View::WithBacklog);
+        let messages = kept.range(kept.seq_after(after.min(up_to))..kept.seq_after(up_to)).take(limit);
         TopicDigest {
-            evicted: topic.evicted.position,
+            evicted: topic.dropped.position,
             messages: messages.map(|kept| (kept.position, kept.digest())).collect(),
         }
     }

@@ -76,11 +76,12 @@ pub(crate) fn evict_up_to_lost_records<E, Rows: Iterator<Item = Result<(PackedKe
     newest_first: impl Fn(Range<Vec<u8>>) -> Rows,
 ) -> Result<Option<OmittedRecords>, E> {
     let Some(RowKey::Topic(id)) = RowKey::parse(key) else { return Ok(None) };
-    let Ok((mut row, lifetime, added)) = rows::decode_topic(value) else { return Ok(None) };
+    let Ok((mut row, lifetime, mut added)) = rows::decode_topic(value) else { return Ok(None) };
 
     let all = |key: fn(TopicId, u64) -> RowKey| newest_first(key(id, 0).encode()..key(id, u64::MAX).encode());
     let messages = keep_intact_messages(&mut row, all(|id, first| RowKey::Messages(id, Position::new(first))))?;
     let keys = keep_intact_keys(&mut row, all(RowKey::IdempotencyKeys))?;
+    added.held_messages = added.held_messages.saturating_sub(messages);
 
     *value = rows::encode_topic(&row, &lifetime, &added);
     Ok((messages > 0 || keys > 0).then_some(OmittedRecords { topic: row.name, messages, keys }))

@@ -50,7 +50,7 @@ impl Machine {
         let content = match RowKey::parse(key) {
             Some(RowKey::Messages(id, first)) => self.topics.by_id(id).and_then(|topic| {
                 let expected: Vec<_> =
-                    topic.retained.range(self.retained_seqs_in_row(topic, first, next)).copied().collect();
+                    topic.kept.range(self.retained_seqs_in_row(topic, first, next)).copied().collect();
                 let positions = expected.first()?.position..expected.last()?.position.next();
                 Some(DamagedRowContent::Missing(MissingMessages { id, topic: topic.name.clone(), positions, expected }))
             }),
@@ -86,7 +86,7 @@ impl Machine {
         for (topic, lost) in in_rows.chain(self.topics_with_placeholders()) {
             let lost_messages = lost.and_then(|seq| {
                 let intact = topic.next_seq().get() - seq - 1;
-                Some(TopicLoss::Messages { intact, last: topic.retained.get(seq)?.position })
+                Some(TopicLoss::Messages { intact, last: topic.kept.get(seq)?.position })
             });
             let loss = lost_messages.unwrap_or(TopicLoss::Keys);
 
@@ -103,7 +103,7 @@ impl Machine {
             Some(RowKey::Messages(other, next)) if other == topic.id => next,
             _ => self.payloads.first_unstored(),
         };
-        let seq = |position| topic.retained.partition_point(|meta| meta.position < position);
+        let seq = |position| topic.kept.partition_point(|meta| meta.position < position);
         seq(first)..seq(end)
     }
 }

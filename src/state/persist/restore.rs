@@ -8,8 +8,9 @@ use thiserror::Error;
 use super::digest::{self, RecentDigests};
 use super::rows::{self, MetaRow, MetaRowExtensions, PackedKey, PolicyCounters, RowKey};
 use super::topics_builder::TopicsBuilder;
-use crate::domain::{Epoch, Position, Timestamp};
+use crate::domain::Timestamp;
 use crate::state::access::Access;
+use crate::state::jumps::Jumps;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::presence::{MemberRow, Presence, TopicRef, UnloggedPresenceChanges};
 use crate::state::read::timeline::Timeline;
@@ -22,6 +23,7 @@ use crate::state::topics::policies::Policies;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
 use crate::state::topics::topic::{MessageMeta, TopicId};
 use crate::state::topics::unindexed::UnindexedTopics;
+use crate::state::webhook::Webhook;
 use crate::state::{DedupWindow, FormatVersion, Limits, Machine, OutboxBatch, Quotas};
 
 /// Why the state machine can't be restored. The store is damaged, or was written by another version.
@@ -113,7 +115,9 @@ pub(crate) struct MachineBuilder {
     presence: Presence,
     policies: Policies,
     outbox: Arc<OutboxBatch>,
-    webhook: Option<(Epoch, Position)>,
+    webhook: Webhook,
+    pub(super) jumps: Jumps,
+    user_keys_since: Option<Timestamp>,
     limits: Limits,
 }
 
@@ -182,15 +186,16 @@ impl MachineBuilder {
             let (meta, rest) = codec::take::<MessageMeta>(summary)
                 .map_err(|source| RestoreError::Row { key: key.to_vec(), source })?;
             summary = rest;
-            if meta.position > topic.evicted.position {
-                topic.retained.push(meta);
+            if meta.position > topic.dropped.position {
+                topic.kept.push(meta);
             }
         }
         Ok(())
     }
 
     fn new(format: FormatVersion, meta: MetaRow, added: MetaRowExtensions, topics: TopicsBuilder) -> Self {
-        let MetaRowExtensions { policies, summaries, outbox, webhook, limits } = added;
+        let MetaRowExtensions { policies, summaries, outbox, webhook, limits, jumps, webhook_topics, user_keys_since } =
+            added;
         let dropped = DroppedTombstones { up_to: meta.tombstones_pruned_up_to, summaries };
         let tombstones = Tombstones::new(meta.next_tombstone, dropped, meta.position);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
@@ -209,7 +214,9 @@ impl MachineBuilder {
             presence,
             policies,
             outbox,
-            webhook,
+            webhook: Webhook { topics: webhook_topics, cursor: webhook },
+            jumps,
+            user_keys_since,
             limits,
         }
     }
@@ -255,6 +262,8 @@ impl MachineBuilder {
             policies,
             outbox,
             webhook,
+            jumps,
+            user_keys_since,
             limits,
         } = self;
 
@@ -270,7 +279,8 @@ impl MachineBuilder {
 
         let mut timeline = Timeline::default();
         for topic in topics.all() {
-            timeline.add(topic.published_at(), topic.last_position());
+            let position = topic.last_position();
+            timeline.add(topic.published_at(), position, jumps.messages_up_to(position));
         }
 
         let mut machine = Machine {
@@ -287,6 +297,8 @@ impl MachineBuilder {
             policies,
             outbox,
             webhook,
+            jumps,
+            user_keys_since,
             limits,
             quotas: Quotas::default(),
             dedup_window: DedupWindow::default(),

@@ -15,11 +15,12 @@
 //! | policy    | `09` number                   | pattern, `Format7Policy`, `Format9Settings`                    |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! Fields are written in the order of the structs and functions below. Format versions 7, 9 and 11 added fields at the
+//! Fields are written in the order of the structs and functions below. Format versions 7, 9, 11 and 12 added fields at the
 //! end of some rows. These trailing fields are omitted if they have their default values. Messages and idempotency keys
 //! are [packed](super::packing) several to a row, and a row may begin with records that have been evicted.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
@@ -28,10 +29,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::digest::Digest;
 use super::packing;
 use crate::domain::{
-    Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Retention, Seq, Timestamp, TopicName,
-    TopicPolicy, WriterSeq,
+    Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Pattern, Position, Retention, Seq, Timestamp,
+    TopicName, TopicPolicy, WriterSeq,
 };
-use crate::state::log::codec::{self, CodecError};
+use crate::state::jumps::Jumps;
+use crate::state::log::codec::{self, CodecError, ExtendedRow};
 use crate::state::log::encoding::{Format7Policy, Format9Settings};
 use crate::state::topics::dropped_tombstones::TombstoneSummary;
 use crate::state::topics::keys::IdempotencyRecord;
@@ -286,17 +288,23 @@ pub(in crate::state) struct MetaRowExtensions {
     pub(in crate::state) webhook: Option<(Epoch, Position)>,
     /// Format 11 added the limits.
     pub(in crate::state) limits: Limits,
+    /// Format 12 added the jumps, and the fields after them.
+    pub(in crate::state) jumps: Jumps,
+    pub(in crate::state) webhook_topics: BTreeSet<Pattern>,
+    pub(in crate::state) user_keys_since: Option<Timestamp>,
 }
 
 pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaRowExtensions) -> Vec<u8> {
-    let MetaRowExtensions { policies, summaries, outbox, webhook, limits } = added;
-    let bytes = codec::encode(version, row);
-    let format_9_fields = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
-    if *limits == Limits::default() {
-        codec::append_two_extensions(bytes, policies, &format_9_fields)
-    } else {
-        codec::append(bytes, &(policies, format_9_fields, limits))
-    }
+    let MetaRowExtensions { policies, summaries, outbox, webhook, limits, jumps, webhook_topics, user_keys_since } =
+        added;
+    ExtendedRow::new(codec::encode(version, row))
+        .with(policies)
+        .with(&(Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook))
+        .with(limits)
+        .with(jumps)
+        .with(webhook_topics)
+        .with(user_keys_since)
+        .finish()
 }
 
 pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaRowExtensions), CodecError> {
@@ -304,15 +312,24 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaR
         Some((&UNPACKED_FORMAT, rest)) => (FormatVersion::FIRST, rest),
         _ => FormatVersion::take(bytes)?,
     };
-    let (row, rest) = codec::take(rest)?;
-    let (policies, (summaries, outbox, webhook), limits) =
-        if rest.is_empty() { Default::default() } else { codec::decode_with_two_extensions(rest)? };
-
-    let summaries = Arc::new(summaries);
-    let outbox = Arc::new(outbox);
-    Ok((format, row, MetaRowExtensions { policies, summaries, outbox, webhook, limits }))
+    let (row, mut rest) = codec::take(rest)?;
+    let policies = codec::take_extension(&mut rest)?;
+    let (summaries, outbox, webhook) = codec::take_extension(&mut rest)?;
+    let added = MetaRowExtensions {
+        policies,
+        summaries: Arc::new(summaries),
+        outbox: Arc::new(outbox),
+        webhook,
+        limits: codec::take_extension(&mut rest)?,
+        jumps: codec::take_extension(&mut rest)?,
+        webhook_topics: codec::take_extension(&mut rest)?,
+        user_keys_since: codec::take_extension(&mut rest)?,
+    };
+    codec::expect_end(rest)?;
+    Ok((format, row, added))
 }
 
+/// A topic's row. What it says about messages includes those that are held for the webhook.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::state) struct TopicRow {
     pub(in crate::state) name: TopicName,
@@ -342,31 +359,48 @@ pub(in crate::state) struct TopicLifetime {
     pub(in crate::state) closed: bool,
 }
 
-/// The fields that formats 9 and 11 append to a topic's row.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// The fields that later formats append to a topic's row.
+#[derive(Clone, Debug)]
 pub(in crate::state) struct TopicRowExtensions {
+    /// Format 9 added these settings, and the next two fields.
     pub(in crate::state) settings: Format9Settings,
     pub(in crate::state) end_set_at: Timestamp,
     /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
     pub(in crate::state) keys_evicted_early_up_to: Timestamp,
-    /// Format 11 added this field, so it is encoded separately after the others, and omitted if it is zero.
-    #[serde(skip)]
+    /// Format 11 added the writer seq.
     pub(in crate::state) writer_seq: WriterSeq,
+    /// Format 12 added the default age, and the field after it.
+    pub(in crate::state) default_age_seconds: Option<u64>,
+    /// How many of the row's oldest messages are held for the webhook.
+    pub(in crate::state) held_messages: u64,
 }
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicRowExtensions) -> Vec<u8> {
-    let bytes = codec::encode_unversioned(row);
-    let bytes = codec::append_two_extensions(bytes, lifetime, added);
-    codec::append_extension(bytes, &added.writer_seq)
+    ExtendedRow::new(codec::encode_unversioned(row))
+        .with(lifetime)
+        .with(&(Cow::Borrowed(&added.settings), added.end_set_at, added.keys_evicted_early_up_to))
+        .with(&added.writer_seq)
+        .with(&added.default_age_seconds)
+        .with(&added.held_messages)
+        .finish()
 }
 
 pub(in crate::state) fn decode_topic(
     bytes: &[u8],
 ) -> Result<(TopicRow, TopicLifetime, TopicRowExtensions), CodecError> {
-    let (row, rest) = codec::take(bytes)?;
-    let (lifetime, added, writer_seq): (_, TopicRowExtensions, _) =
-        if rest.is_empty() { Default::default() } else { codec::decode_with_two_extensions(rest)? };
-    Ok((row, lifetime, TopicRowExtensions { writer_seq, ..added }))
+    let (row, mut rest) = codec::take(bytes)?;
+    let lifetime = codec::take_extension(&mut rest)?;
+    let (settings, end_set_at, keys_evicted_early_up_to) = codec::take_extension(&mut rest)?;
+    let added = TopicRowExtensions {
+        settings,
+        end_set_at,
+        keys_evicted_early_up_to,
+        writer_seq: codec::take_extension(&mut rest)?,
+        default_age_seconds: codec::take_extension(&mut rest)?,
+        held_messages: codec::take_extension(&mut rest)?,
+    };
+    codec::expect_end(rest)?;
+    Ok((row, lifetime, added))
 }
 
 pub(crate) fn topic_created_at(row: &[u8]) -> Result<Timestamp, CodecError> {

@@ -20,6 +20,7 @@ use std::ops::Range;
 use super::restore::{MachineBuilder, RestoreError};
 use super::rows::{self, RowKey, TopicRow};
 use crate::domain::{Position, Timestamp, TopicName};
+use crate::state::jumps::Jumps;
 use crate::state::log::codec;
 use crate::state::presence::{MemberRow, TopicRef};
 use crate::state::topics::keys::IdempotencyRecord;
@@ -66,7 +67,7 @@ pub(in crate::state) struct Placeholders {
 impl Placeholders {
     /// Drops the placeholders for lost messages and idempotency keys that the topic has evicted since.
     fn retained_by(self, topic: &Topic) -> Self {
-        let seq = self.seq.filter(|seq| topic.retained.numbers().contains(seq));
+        let seq = self.seq.filter(|seq| topic.kept.numbers().contains(seq));
         Self { seq, key: self.key.filter(|(number, _)| topic.keys.retained().contains(number)) }
     }
 
@@ -152,6 +153,7 @@ impl Salvage {
 
         let used_positions = UsedPositions::of(
             self.intact_records.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position),
+            &builder.jumps,
         );
         let mut placeholders = BTreeMap::new();
         let mut changed = Vec::new();
@@ -172,7 +174,7 @@ impl Salvage {
                 placeholders.insert(id, lost);
             }
 
-            let sums = (topic.evicted, topic.bytes(), topic.retained.sums().digest, topic.keys.digest());
+            let sums = (topic.dropped, topic.kept.sums().bytes, topic.kept.sums().digest, topic.keys.digest());
             if sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest) {
                 changed.push(id);
             }
@@ -274,9 +276,9 @@ fn restore_messages_with_placeholders(
     }
 
     for meta in newest_first.into_iter().rev() {
-        topic.retained.push(meta);
+        topic.kept.push(meta);
     }
-    topic.evicted.position = topic.evicted.position.min(Position::new(end.0.get().saturating_sub(1)));
+    topic.dropped.position = topic.dropped.position.min(Position::new(end.0.get().saturating_sub(1)));
     newest_lost
 }
 
@@ -306,19 +308,20 @@ fn restore_keys_with_placeholders(
     newest_lost
 }
 
-/// The positions of intact messages, as sorted ranges. A placeholder must not use any of them, because caches identify
-/// messages by position alone.
+/// The positions of intact messages and the skipped positions, as sorted ranges. A placeholder must not use any of them,
+/// because caches identify messages by position alone, and a cursor at a skipped position is invalid.
 struct UsedPositions(Vec<Range<u64>>);
 
 impl UsedPositions {
-    fn of(positions: impl Iterator<Item = Position>) -> Self {
-        let mut positions: Vec<u64> = positions.map(Position::get).collect();
-        positions.sort_unstable();
-        let runs = positions.chunk_by(|one, next| one + 1 == *next);
-        Self(runs.filter_map(|run| Some(*run.first()?..run.last()? + 1)).collect())
+    fn of(positions: impl Iterator<Item = Position>, jumps: &Jumps) -> Self {
+        let mut ranges: Vec<_> =
+            positions.map(|position| position.get()..position.get() + 1).chain(jumps.skipped()).collect();
+        ranges.sort_unstable_by_key(|range| range.start);
+        let runs = ranges.chunk_by(|one, next| one.end == next.start);
+        Self(runs.filter_map(|run| Some(run.first()?.start..run.last()?.end)).collect())
     }
 
-    /// The last position before `end` that no intact message has.
+    /// The last position before `end` that is not in these ranges.
     fn unused_position_before(&self, end: Position) -> Position {
         let last = end.get().saturating_sub(1);
         let run = self.0.get(self.0.partition_point(|run| run.end <= last)).filter(|run| run.contains(&last));

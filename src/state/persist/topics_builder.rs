@@ -6,6 +6,7 @@ use super::restore::{Inconsistency, check};
 use super::rows::{MetaRow, TopicLifetime, TopicRow, TopicRowExtensions};
 use crate::domain::{Expiry, Message, TopicSettings};
 use crate::state::log::encoding::Format9Settings;
+use crate::state::topics::backlog::Held;
 use crate::state::topics::expiry::ExpiryCheck;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::retained::RetainedMessages;
@@ -72,6 +73,7 @@ impl TopicsBuilder {
             presence_log,
             expiry: lifetime.expiry,
             end,
+            default_age_seconds: added.default_age_seconds,
         });
         let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_positions);
 
@@ -82,10 +84,11 @@ impl TopicsBuilder {
             topic.update_rare_fields(|rare| rare.end_set_at = added.end_set_at);
         }
         topic.update_rare_fields(|rare| rare.writer_seq = added.writer_seq);
+        topic.set_held(Held { messages: added.held_messages, bytes: 0 });
         topic.row_digest = digest;
         topic.closed = lifetime.closed;
-        topic.evicted = row.evicted;
-        topic.retained = RetainedMessages::starting_at(row.first_seq.get());
+        topic.dropped = row.evicted;
+        topic.kept = RetainedMessages::starting_at(row.first_seq.get());
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.evicted_early_up_to = added.keys_evicted_early_up_to;
         topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
@@ -107,10 +110,10 @@ impl TopicsBuilder {
 
     pub(super) fn add_message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let topic = self.get(id)?;
-        if message.position > topic.evicted.position {
+        if message.position > topic.dropped.position {
             let is_next = message.seq == topic.next_seq() && message.position > topic.last_position();
             check(is_next, Inconsistency::Messages(id))?;
-            topic.retained.push(MessageMeta::of(message));
+            topic.kept.push(MessageMeta::of(message));
         }
         Ok(())
     }
@@ -141,8 +144,9 @@ impl TopicsBuilder {
 
         let mut bytes = 0;
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
-            topic.retained.sort();
-            bytes += topic.bytes();
+            topic.kept.sort();
+            topic.measure_held();
+            bytes += topic.kept.sums().bytes;
             let found = Checksums::of(&checkpoint::row(topic));
             let messages_match = found.messages == expected.messages && topic.last_position() <= meta.position;
             check(topic.id < meta.next_topic, Inconsistency::Topic(topic.id))?;

@@ -118,11 +118,14 @@ impl Machine {
             .map(|data| (data, false));
         let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
 
-        self.topics.update(id, window, |topic| {
+        self.append_to(id, window, events, |appender| {
             for (data, is_present) in joined.chain(left) {
-                let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
-                self.position = self.position.next();
-                events.push(Event::Published(topic.append(message, self.position, self.time, &mut self.payloads)));
+                appender.append(NewMessage::new(
+                    data.into_json(),
+                    Headers::for_presence_change(is_present),
+                    None,
+                    None,
+                ));
             }
         });
     }

@@ -42,7 +42,7 @@ impl ActiveTopicScan {
     /// Estimates the total work, assuming that each message after the cursor is in a different page, and that its
     /// topic's name is compared with `patterns` patterns.
     pub(super) fn expected_work(&self, machine: &Machine, patterns: usize) -> usize {
-        let messages = machine.position().get().saturating_sub(self.cursor.get());
+        let messages = machine.messages_after(self.cursor);
         let for_messages =
             usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(WORK_UNITS_PER_SCANNED_PAGE + patterns);
         let for_emptied = self.emptied(machine).map_or(0, |names| names.len() * patterns);

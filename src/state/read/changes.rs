@@ -98,11 +98,12 @@ impl Machine {
         let deleted_at = self.deleted_topic_positions(name, topic).deletion_position;
         let must_wait = deleted_at.is_some_and(|deleted_at| upto <= deleted_at);
 
-        let is_emptied = topic.is_some_and(|topic| topic.retained.is_empty() && topic.last_position() > Position::ZERO);
+        let is_emptied =
+            topic.is_some_and(|topic| topic.retained().is_empty() && topic.last_position() > Position::ZERO);
         let emptied_at = is_emptied.then(|| self.emptied_topics.position_of(name));
         let removed_at = deleted_at.max(emptied_at).filter(|removed_at| Position::ZERO < since && since <= *removed_at);
 
-        let newest = topic.and_then(|topic| topic.retained.newest());
+        let newest = topic.and_then(|topic| topic.retained().newest());
         let newest = newest.filter(|newest| since < newest.position && !must_wait);
 
         Some(TopicChange {

@@ -4,7 +4,7 @@ use super::history::cursor_before;
 use crate::domain::{LogIndex, Position, Timestamp, TopicName};
 use crate::state::topics::tombstones::DeletedTopicPositions;
 use crate::state::topics::topic::Topic;
-use crate::state::{Machine, TOMBSTONES_MAX};
+use crate::state::{Machine, TOMBSTONES_MAX, View};
 
 /// The losses to report to a client that resumes after its cursor.
 ///
@@ -40,13 +40,13 @@ pub(super) struct LossCounters {
 impl Machine {
     /// What a client of a topic has missed after `cursor`.
     pub(crate) fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
-        self.gap_of(name, self.topics.get(name), cursor)
+        self.gap_of(name, self.topics.get(name), cursor, View::Retained)
     }
 
     /// What a client of a topic has missed after `cursor`. `topic` is the current topic of that name, if one exists.
-    pub(super) fn gap_of(&self, name: &TopicName, topic: Option<&Topic>, cursor: Position) -> Option<Gap> {
+    pub(super) fn gap_of(&self, name: &TopicName, topic: Option<&Topic>, cursor: Position, view: View) -> Option<Gap> {
         if let Some(topic) = topic {
-            return Self::gap_in(topic, cursor);
+            return Self::gap_in(topic, cursor, view);
         }
         // The topic was deleted or never existed. Without a tombstone, only an upper bound for its positions is known.
         self.tombstones.last_positions(name).gap(cursor).non_empty()
@@ -89,7 +89,7 @@ impl Machine {
         let topic = topic?;
         let may_have_evicted = topic.eviction_count_at_last_eviction > baseline.evictions
             || self.restored_checkpoint_index > baseline.applied;
-        let up_to = topic.evicted.position;
+        let up_to = topic.retained().evicted().position;
         if may_have_evicted && cursor < up_to { Some(Missed::Evicted { up_to }) } else { None }
     }
 
@@ -108,23 +108,26 @@ impl Machine {
         topic.map_or_else(|| self.tombstones.last_positions(name), Topic::predecessor_positions)
     }
 
-    /// Why a topic's message at this position can no longer be read, or `None` if it is still retained.
-    pub(crate) fn loss_reason(&self, name: &TopicName, position: Position) -> Option<Missed> {
-        self.gap(name, cursor_before(position))?.missed
+    /// Why a topic's message at this position can no longer be read, or `None` if it is still in the view.
+    pub(crate) fn loss_reason(&self, name: &TopicName, position: Position, view: View) -> Option<Missed> {
+        self.gap_of(name, self.topics.get(name), cursor_before(position), view)?.missed
     }
 
-    /// Whether an evicted message that was published at `created_at` was evicted to make room for newer messages.
-    /// Otherwise it has expired, or its topic was emptied.
-    pub(crate) fn was_evicted_by_newer_messages(&self, name: &TopicName, created_at: Timestamp) -> bool {
-        self.topics.get(name).is_some_and(|topic| topic.was_evicted_by_newer_messages(created_at, self.time))
+    /// Why a message was deleted, or has expired. `None` if it is still kept, or has only made room for newer messages.
+    pub(crate) fn removal_reason(&self, name: &TopicName, position: Position, created_at: Timestamp) -> Option<Missed> {
+        let made_room = |topic: &Topic| topic.was_dropped_for_newer_messages(created_at, self.time);
+        match self.loss_reason(name, position, View::WithBacklog)? {
+            Missed::Evicted { .. } if self.topics.get(name).is_some_and(made_room) => None,
+            missed @ (Missed::Evicted { .. } | Missed::Deleted { .. }) => Some(missed),
+        }
     }
 
-    fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
+    fn gap_in(topic: &Topic, cursor: Position, view: View) -> Option<Gap> {
         // Start with what the client has missed in deleted topics of the same name.
         let Gap { deleted, missed } = topic.predecessor_positions().gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
         let deleted = deleted && topic.predecessor_positions().deletion_position.is_some();
-        let up_to = topic.evicted.position;
+        let up_to = topic.view(view).evicted().position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.non_empty()
     }

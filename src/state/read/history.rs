@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::domain::{Message, Position, Timestamp, TopicName};
-use crate::state::Machine;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
+use crate::state::{Machine, View};
 
 /// Where a retained message is stored.
 ///
@@ -65,29 +65,30 @@ pub(crate) struct HistoryRange {
     pub(crate) before: Option<Position>,
     /// Whether to return the newest messages first.
     pub(crate) reverse: bool,
+    pub(crate) view: View,
 }
 
 impl Machine {
     /// A page of a topic's history; `None` if there is no such topic.
     pub(crate) fn history(&self, name: &TopicName, range: HistoryRange, limit: PageLimit) -> Option<Page> {
         let topic = self.topics.get(name)?;
-        let start = topic.seq_after(range.after);
-        let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
+        let view = topic.view(range.view);
+        let start = view.seq_after(range.after);
+        let end = range.before.map_or(u64::MAX, |before| view.partition_point(|meta| meta.position < before));
 
         // A message lost to disk damage has a placeholder whose position may be too high, so a placeholder just after
         // the range may belong in it. Include it, so that the read fails instead of silently omitting a message.
-        let end = if topic.retained.get(end).is_some_and(MessageMeta::is_placeholder) { end + 1 } else { end };
+        let end = if view.get(end).is_some_and(MessageMeta::is_placeholder) { end + 1 } else { end };
 
-        let messages = topic.retained.range(start..end).map(|meta| (topic, meta));
+        let messages = view.range(start..end).map(|meta| (topic, meta));
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })
     }
 
     /// A page of the messages that `refs` point to, without those that have been evicted in the meantime.
-    pub(crate) fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
+    pub(crate) fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit, view: View) -> Page {
         let find = |MessageRef { topic, position }: &MessageRef| {
             let topic = self.topics.get(topic)?;
-            let meta = topic.retained.get(topic.seq_after(cursor_before(*position)))?;
-            (meta.position == *position).then_some((topic, meta))
+            Some((topic, topic.view(view).at(*position)?))
         };
         self.page(refs.iter().filter_map(find), limit)
     }
@@ -95,12 +96,9 @@ impl Machine {
     /// When the message at this position was published. This is known for a topic's retained messages and for its
     /// newest evicted one.
     pub(crate) fn published_at(&self, name: &TopicName, position: Position) -> Option<Timestamp> {
-        let topic = self.topics.get(name)?;
-        if topic.evicted.position == position {
-            return Some(topic.evicted.created_at);
-        }
-        let meta = topic.retained.get(topic.seq_after(cursor_before(position)))?;
-        (meta.position == position).then_some(meta.created_at)
+        let retained = self.topics.get(name)?.retained();
+        let evicted = retained.evicted();
+        if evicted.position == position { Some(evicted.created_at) } else { Some(retained.at(position)?.created_at) }
     }
 
     /// The topic of a message that is still in memory.

@@ -8,7 +8,7 @@ use super::gap::LossCounters;
 use super::history::cursor_before;
 use crate::domain::{Position, Selection, Timestamp, TopicName};
 use crate::state::topics::topic::{Topic, TopicId};
-use crate::state::{Gap, Machine, Missed, Search, UnreadMessages};
+use crate::state::{Gap, Machine, Missed, Search, UnreadMessages, View};
 
 /// Which messages a stream wants.
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +99,12 @@ impl HistoryScan {
         Self { selection, wanted, up_to, search: None, patterns_checked_for_gaps: 0, found }
     }
 
+    /// Chooses which messages count as readable. Without this call, those are the retained ones.
+    pub(crate) fn with_view(mut self, view: View) -> Self {
+        self.found.unread.view = view;
+        self
+    }
+
     /// Runs the whole scan without pausing, for a selection that is known to have few topics.
     pub(crate) fn finish(mut self, machine: &Machine) -> HistoryScanResult {
         loop {
@@ -149,7 +155,8 @@ impl HistoryScan {
         // finds the messages after that position.
         if let WantedMessages::Since(time) = *wanted {
             let work = found.move_start_before_deleted_messages(machine, time);
-            *self = Self::new(Arc::clone(selection), WantedMessages::After(found.start_after), *up_to);
+            *self = Self::new(Arc::clone(selection), WantedMessages::After(found.start_after), *up_to)
+                .with_view(found.unread.view);
             return ControlFlow::Continue(work);
         }
 
@@ -215,13 +222,14 @@ impl HistoryScanResult {
         let topic = machine.topics.get(name);
         let id = topic.map(|topic| topic.id);
         let tail_messages = self.scan_context.tail_messages;
+        let messages = topic.map(|topic| topic.view(self.unread.view));
         let first_of_tail =
-            |topic: &Topic| tail_messages.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
+            messages.zip(tail_messages).map_or(0, |(messages, count)| messages.seq_after(up_to).saturating_sub(count));
 
         let (cursor, gap) = match wanted {
-            WantedMessages::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
+            WantedMessages::After(cursor) => (cursor, machine.gap_of(name, topic, cursor, self.unread.view)),
             WantedMessages::Rest(cursor, earlier) => {
-                let has_whole_tail = topic.is_some_and(|topic| topic.retained.numbers().start <= first_of_tail(topic));
+                let has_whole_tail = messages.is_some_and(|messages| messages.seqs().start <= first_of_tail);
                 let missed =
                     machine.missed_since(name, topic, cursor, earlier.started_at).filter(|missed| match missed {
                         Missed::Evicted { .. } => !has_whole_tail,
@@ -233,9 +241,9 @@ impl HistoryScanResult {
             }
             WantedMessages::Since(time) => return self.narrow_start_by_time(machine, name, topic, time),
             WantedMessages::Retained => {
-                if topic.map_or_else(
+                if messages.map_or_else(
                     || machine.has_ended_and_expired(name),
-                    |topic| topic.evicted.position > Position::ZERO,
+                    |messages| messages.evicted().position > Position::ZERO,
                 ) {
                     self.truncated_topics.insert(id, name.clone());
                 }
@@ -247,7 +255,7 @@ impl HistoryScanResult {
             self.gaps.insert(id, (name.clone(), gap));
         }
 
-        let next = topic.and_then(|topic| topic.retained.get(topic.seq_after(cursor).max(first_of_tail(topic))));
+        let next = messages.and_then(|messages| messages.get(messages.seq_after(cursor).max(first_of_tail)));
         let Some(next) = next.map(|meta| meta.position) else { return };
         self.first_readable = Some(self.first_readable.map_or(next, |first| first.min(next)));
         if next <= up_to {
@@ -261,8 +269,9 @@ impl HistoryScanResult {
             self.last_deleted_position.max(machine.deleted_topic_positions(name, topic).last_position);
         let Some(topic) = topic else { return };
         self.last_position_before_start_time = self.last_position_before_start_time.max(topic.last_before(time));
-        self.start_after =
-            topic.first_since(time).map_or(self.start_after, |first| self.start_after.min(cursor_before(first)));
+        if let Some(first) = topic.view(self.unread.view).first_since(time) {
+            self.start_after = self.start_after.min(cursor_before(first));
+        }
     }
 
     /// Moves the stream's start back before any deleted messages that may date from `time` or later, so that they are

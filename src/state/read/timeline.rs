@@ -8,9 +8,9 @@ use crate::domain::{Position, Timestamp};
 /// The samples are thinned out when there are this many. Fewer than 400 remain, even if they span all positions.
 const SAMPLES_MAX: usize = 512;
 
-/// Limits the precision lost by dropping samples: the position found for a time may be too low by one for every this
+/// Limits the precision lost by dropping samples: the position found for a time may be too low by one message for every this
 /// many newer messages.
-const NEWER_MESSAGES_PER_SKIPPED_POSITION: u64 = 4;
+const NEWER_MESSAGES_PER_MESSAGE_OF_ERROR: u64 = 4;
 
 /// Maps times to message positions, using samples that are sorted by position and become sparser with age.
 #[derive(Debug, Default)]
@@ -23,13 +23,15 @@ pub(in crate::state) struct Timeline {
 struct Sample {
     time: Timestamp,
     position: Position,
+    /// The number of messages up to `position`.
+    messages: u64,
 }
 
 impl Timeline {
-    /// Records that the messages up to a position were published by this time. Positions may come in any order.
-    pub(in crate::state) fn add(&mut self, time: Timestamp, position: Position) {
+    /// Records that the `messages` up to a position were published by this time. Positions may come in any order.
+    pub(in crate::state) fn add(&mut self, time: Timestamp, position: Position, messages: u64) {
         if let Err(index) = self.samples.binary_search_by_key(&position, |sample| sample.position) {
-            self.samples.insert(index, Sample { time, position });
+            self.samples.insert(index, Sample { time, position, messages });
         }
         if self.samples.len() >= SAMPLES_MAX {
             self.thin_out_samples();
@@ -47,10 +49,9 @@ impl Timeline {
         let Some(&newest) = self.samples.last() else { return };
         let mut kept: Vec<Sample> = Vec::with_capacity(SAMPLES_MAX);
         for (sample, next) in self.samples.iter().zip(self.samples.iter().skip(1)) {
-            let previous = kept.last().map_or(Position::ZERO, |previous| previous.position);
-            let error = next.position.get() - previous.get();
-            let later_messages = newest.position.get() - next.position.get();
-            if error > later_messages / NEWER_MESSAGES_PER_SKIPPED_POSITION {
+            let error = next.messages.saturating_sub(kept.last().map_or(0, |previous| previous.messages));
+            let later_messages = newest.messages.saturating_sub(next.messages);
+            if error > later_messages / NEWER_MESSAGES_PER_MESSAGE_OF_ERROR {
                 kept.push(*sample);
             }
         }
@@ -79,7 +80,7 @@ mod tests {
         for entries in [in_order, shuffled] {
             let mut timeline = Timeline::default();
             for &(millis, position) in &entries {
-                timeline.add(Timestamp::from_millis(millis), Position::new(position));
+                timeline.add(Timestamp::from_millis(millis), Position::new(position), position);
                 assert!(timeline.samples.len() < SAMPLES_MAX);
             }
             for (millis, exact) in entries {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use crate::domain::{Position, TopicName};
-use crate::state::{Machine, MessageRef};
+use crate::state::{Machine, MessageRef, View};
 
 /// The maximum number of messages that one call of [`UnreadMessages::take_next_batch`] returns.
 const MESSAGES_PER_LOOKUP_MAX: usize = 256;
@@ -15,6 +15,7 @@ const MESSAGES_PER_LOOKUP_MAX: usize = 256;
 pub(crate) struct UnreadMessages {
     pub(crate) next: BinaryHeap<Reverse<(Position, TopicName)>>,
     left_out: Option<DeferredTopics>,
+    pub(super) view: View,
 }
 
 /// Describes the unread messages that were dropped from the set to save memory. A later scan of the topics has to find
@@ -38,7 +39,8 @@ impl UnreadMessages {
             let Some(topic) = machine.topics.get(&name) else { continue };
 
             // Stay with this topic until another topic's message may come first.
-            let later = topic.retained.range(topic.seq_after(position)..u64::MAX).map(|meta| meta.position);
+            let view = topic.view(self.view);
+            let later = view.range(view.seq_after(position)..u64::MAX).map(|meta| meta.position);
             let other = self.next.peek().map(|Reverse((other, _))| *other).or(self.left_out.map(|rest| rest.after));
             for position in later.take_while(|position| *position <= up_to) {
                 if located.len() == MESSAGES_PER_LOOKUP_MAX || other.is_some_and(|other| other < position) {

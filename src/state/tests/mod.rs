@@ -1,5 +1,6 @@
 //! Tests of the whole state machine: scripts for single scenarios, properties for what must always hold.
 
+mod backlog;
 mod check;
 mod correction;
 mod digest_checkpoints;

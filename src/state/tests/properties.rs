@@ -11,16 +11,17 @@ use proptest::prelude::*;
 use super::replica::{Replica, Rows, indexes, restore};
 use super::{entry_at, locate_all, scan_history_up_to};
 use crate::domain::{
-    DefaultSettings, EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message,
-    NewMessage, NodeId, Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, SettingsChange,
-    TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy, UserId, WriterSeq,
+    DefaultSettings, EndPermission, EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData,
+    Message, NewMessage, NodeId, Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection,
+    SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy, UserId, WriterSeq,
 };
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::presence::MEMBERSHIPS_PER_USER_MAX;
+use crate::state::topics::backlog::Held;
 use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 use crate::state::{
     BatchItem, DedupWindow, Event, HistoryRange, Limits, MEMBERS_PER_TOPIC_MAX, Machine, Missed, Page, PageLimit,
-    PresenceEntry, PresentUser, Quotas, Ticket, WantedMessages,
+    PresenceEntry, PresentUser, Quotas, Ticket, View, WantedMessages,
 };
 
 /// An event in the life of a node.
@@ -90,6 +91,8 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()), 1..6_u64).prop_map(
             |(topic, messages, create, first)| Command::PublishWithWriterSeq { topic, messages, create, first: WriterSeq::new(first) }
         ),
+        2 => prop::collection::btree_set(pattern(), 0..3).prop_map(Command::SetWebhookTopics),
+        1 => (0..30_u64).prop_map(|to| Command::AdvanceWebhookCursor { epoch: Epoch::from_seed([0; 16]), to: Position::new(to) }),
         1 => Just(Command::AllocateNodeId),
         1 => Just(Command::Tick),
         1 => (identity(), 0..20_000_u64).prop_map(|(identity, until)| Command::CreateTicket {
@@ -298,7 +301,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize, r
     assert_eq!(machine.position().get(), model.published.len() as u64);
     let mut retained: Vec<Arc<Message>> = Vec::new();
     for name in NAMES.map(super::name) {
-        let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
+        let range = HistoryRange { after: Position::ZERO, before: None, reverse: false, view: View::Retained };
         let sources = machine.history(&name, range, NO_LIMIT).map(|Page { sources, .. }| sources);
         let info = machine.topic_info(&name);
         assert_eq!(sources.is_some(), model.topics.contains_key(&name));
@@ -344,9 +347,29 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize, r
         retained.extend(kept);
     }
 
+    check_backlog(replica, model, &retained);
     check_presence(machine, model);
     retained.sort_by_key(|message| message.position);
     check_stream(replica, model, &retained, reader);
+}
+
+/// Checks that the webhook reads each topic's newest messages, and that the backlog counts those that aren't `retained`.
+fn check_backlog(replica: &Replica, model: &Model, retained: &[Arc<Message>]) {
+    let machine = &replica.machine;
+    let mut backlog_bytes = 0;
+    for name in model.topics.keys() {
+        let range = HistoryRange { after: Position::ZERO, before: None, reverse: true, view: View::WithBacklog };
+        let sources = machine.history(name, range, NO_LIMIT).expect("the topic exists").sources;
+        for (source, published) in sources.iter().zip(model.messages_of(name).into_iter().rev()) {
+            assert_eq!(replica.fetch(source), *published);
+            if !retained.contains(published) {
+                backlog_bytes += Held { messages: 1, bytes: published.size_bytes() as u64 }.size_bytes();
+            }
+        }
+    }
+
+    assert_eq!(machine.webhook_backlog_bytes(), backlog_bytes);
+    assert_eq!(machine.retained_bytes(), retained.iter().map(|message| message.size_bytes() as u64).sum::<u64>());
 }
 
 /// Checks what a stream finds, for each way to start. `retained`: all messages that can be read, in order.
@@ -357,7 +380,7 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
     let selected: Vec<_> = retained.iter().filter(|message| selection.contains(&message.topic)).collect();
     let check_messages = |wanted, is_wanted: &dyn Fn(&Message) -> bool| {
         let found = scan_history_up_to(machine, selection, wanted, up_to);
-        let page = machine.read_refs(&locate_all(machine, found.unread, up_to), NO_LIMIT);
+        let page = machine.read_refs(&locate_all(machine, found.unread, up_to), NO_LIMIT, View::Retained);
         let read: Vec<_> = page.sources.iter().map(|source| replica.fetch(source)).collect();
         let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
         assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
@@ -440,7 +463,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn a_replica_that_checkpoints_and_restarts_has_the_same_state_as_an_uninterrupted_one(steps in prop::collection::vec(step(), 0..60), format in 6..12_u8) {
+    fn a_replica_that_checkpoints_and_restarts_has_the_same_state_as_an_uninterrupted_one(steps in prop::collection::vec(step(), 0..60), format in prop_oneof![6..12_u8, Just(12)]) {
         let (mut uninterrupted, mut restarted, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {

@@ -1,6 +1,6 @@
 //! A state machine with a checkpoint store and a log, as in a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -44,6 +44,8 @@ pub(super) struct Replica {
     pub(super) machine: Machine,
     pub(super) rows: Rows,
     log: Vec<Bytes>,
+    /// The indexes in `log` at which a Raft term begins.
+    term_starts: BTreeSet<usize>,
     checkpoint: Option<Checkpoint>,
 }
 
@@ -58,7 +60,16 @@ impl Replica {
         self.replay(self.log.len() - 1)
     }
 
+    /// Makes the next entry the first of a Raft term.
+    pub(super) fn begin_term(&mut self) {
+        self.term_starts.insert(self.log.len());
+    }
+
     fn replay(&mut self, at: usize) -> (Vec<Outcome>, Vec<Event>) {
+        if self.term_starts.contains(&at) {
+            self.machine.request_jump();
+        }
+
         let mut events = Vec::new();
         let index = LogIndex::new(at as u64 + 1);
         let entry = Entry::decode(&self.log[at]).expect("an encoded entry can be decoded");

@@ -94,7 +94,7 @@ impl Model {
     /// The position of each topic's newest retained message.
     fn latest_values(&self) -> BTreeMap<TopicName, Position> {
         let topics = self.replica.machine.topics.all();
-        topics.filter_map(|topic| Some((topic.name.clone(), topic.retained.newest()?.position))).collect()
+        topics.filter_map(|topic| Some((topic.name.clone(), topic.kept.newest()?.position))).collect()
     }
 
     /// Applies the changes since a position to the latest values of that time.
@@ -117,7 +117,7 @@ impl Model {
 }
 
 fn is_retained(machine: &Machine, MessageRef { topic, position }: &MessageRef) -> bool {
-    let oldest = machine.topics.get(topic).and_then(|topic| topic.retained.oldest());
+    let oldest = machine.topics.get(topic).and_then(|topic| topic.kept.oldest());
     oldest.is_some_and(|oldest| oldest.position <= *position)
 }
 

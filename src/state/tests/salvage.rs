@@ -10,7 +10,7 @@ use super::{entry_at, name};
 use crate::domain::{DefaultSettings, Headers, IdempotencyKey, JsonText, NewMessage, Position, Retention};
 use crate::state::log::Command;
 use crate::state::rows::{self, PackedKey};
-use crate::state::{DamagedRowContent, DedupWindow, LostTopic, Machine, Salvage, eviction};
+use crate::state::{DamagedRowContent, DedupWindow, LostTopic, Machine, Salvage, View, eviction};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 
@@ -72,7 +72,7 @@ fn salvage(rows: &Rows) -> Machine {
 
 /// Of the retained messages, by topic and seq.
 fn positions(machine: &Machine) -> Vec<Position> {
-    machine.topics.all().flat_map(|topic| topic.retained.range(0..u64::MAX).map(|meta| meta.position)).collect()
+    machine.topics.all().flat_map(|topic| topic.kept.range(0..u64::MAX).map(|meta| meta.position)).collect()
 }
 
 fn without(rows: &Rows, is_lost: &[bool]) -> Rows {
@@ -155,7 +155,7 @@ proptest! {
         let mut others = replica.machine.topic_infos("", None, usize::MAX);
         others.retain(|topic| topic.name != lost.name);
         prop_assert_eq!(restored.topic_infos("", None, usize::MAX), others);
-        prop_assert!(restored.loss_reason(&lost.name, lost.last_position()).is_some());
+        prop_assert!(restored.loss_reason(&lost.name, lost.last_position(), View::Retained).is_some());
     }
 
     #[test]
@@ -175,8 +175,8 @@ proptest! {
         let restored = restore(trimmed(&backup)).expect("consistent");
         prop_assert_eq!(positions(&restored).len() as u64 + left_out, positions(&replica.machine).len() as u64);
         for (topic, original) in restored.topics.all().zip(replica.machine.topics.all()) {
-            let last_left_out = original.retained.range(0..topic.retained.numbers().start).next_back();
-            prop_assert!(last_left_out.is_none_or(|meta| restored.loss_reason(&topic.name, meta.position).is_some()));
+            let last_left_out = original.kept.range(0..topic.kept.numbers().start).next_back();
+            prop_assert!(last_left_out.is_none_or(|meta| restored.loss_reason(&topic.name, meta.position, View::Retained).is_some()));
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::state::log::Command;
 use crate::state::topics::dropped_tombstones::DroppedTombstones;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::{
-    DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, PageLimit, Search, TOMBSTONES_MAX,
+    DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, PageLimit, Search, TOMBSTONES_MAX, View,
     WantedMessages,
 };
 
@@ -321,7 +321,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         let of = |tenant: &str, rest: &str| shape.replace('T', tenant).replace('N', rest);
         let create_and_delete = |topic: String| [publish(&topic, None), Command::DeleteTopic { name: name(&topic) }];
         let mut machine = Machine::new();
-        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::BASELINE)]);
+        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::NEWEST)]);
         apply(&mut machine, 0, create_and_delete(of("a", "old")));
         let cursor = machine.position();
         for thousand in 0..TOMBSTONES_MAX / 1_000 + 4 {
@@ -387,7 +387,7 @@ fn a_page_ends_at_its_limit_of_messages_or_bytes_but_is_never_empty() {
     let unread = scan_history(&machine, &matching("*"), WantedMessages::After(Position::ZERO)).unread;
     let refs = locate_all(&machine, unread, machine.position());
     let read = |messages, bytes| {
-        let page = machine.read_refs(&refs, PageLimit { messages, bytes });
+        let page = machine.read_refs(&refs, PageLimit { messages, bytes }, View::Retained);
         (page.sources.iter().map(|source| source.position().get()).collect::<Vec<_>>(), page.more)
     };
 

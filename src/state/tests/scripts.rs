@@ -19,7 +19,7 @@ use crate::state::topics::TopicInfo;
 use crate::state::{
     BatchItem, DedupWindow, Event, FormatVersion, Gap, HistoryRange, HistoryScanResult, Limits, MessageSource, Missed,
     OutboxRow, Page, PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket,
-    UserStatus, WantedMessages,
+    UserStatus, View, WantedMessages,
 };
 
 macro_rules! scripts {
@@ -36,11 +36,13 @@ scripts! {
     a_batch_is_stored_whole_or_not_at_all
     a_live_only_topic_retains_nothing
     a_missing_topic_has_members
+    a_new_term_takes_its_first_position_from_the_clock
     a_page_of_history_is_a_range_of_positions
     a_repeated_key_gives_the_first_message
     a_selection_is_read_in_one_order
     a_topic_that_ended_and_expired_is_gone
     a_writers_number_outlasts_its_key
+    an_age_that_was_set_never_changes
     idempotency_keys_are_evicted_by_age
     idempotency_keys_are_evicted_by_number
     joins_and_leaves_are_logged
@@ -58,6 +60,8 @@ scripts! {
     quotas_limit_topics_and_tickets
     readers_are_notified_of_deleted_topics
     row_encoding_is_stable
+    the_backlog_holds_evicted_messages_until_they_are_acknowledged
+    the_backlog_loses_deleted_and_expired_messages
     the_last_position_survives_tombstone_pruning
     the_outbox_takes_each_batch_once
     the_webhook_only_advances
@@ -109,6 +113,7 @@ impl goldenscript::Runner for Runner {
             "begin-checkpoint" => self.replica.begin_checkpoint(),
             "end-checkpoint" => self.replica.end_checkpoint(),
             "restart" => self.replica.restart(),
+            "new-term" => self.replica.begin_term(),
             name => {
                 return match parse_command(name, &mut args)? {
                     Some(command) => self.apply(&command),
@@ -161,6 +166,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "advance" => {
             Command::AdvanceWebhookCursor { epoch: Epoch::from_seed([0; 16]), to: Position::new(args.text()?.parse()?) }
         }
+        "webhook-topics" => Command::SetWebhookTopics(args.selection()?.patterns),
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
@@ -185,7 +191,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             subscriptions: args.number("subscriptions")?,
         }),
         "allocate-node-id" => Command::AllocateNodeId,
-        "upgrade" => Command::Upgrade(FormatVersion::V9),
+        "upgrade" => Command::Upgrade(FormatVersion::new(args.option("format")?.unwrap_or(9)).ok_or("no format")?),
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
@@ -232,6 +238,14 @@ impl Runner {
                 lines(iter::once(format!("batch {}", batch.number)).chain(rows))
             }
             "webhook" => machine.webhook_cursor().map_or("never".into(), |cursor| format!("after {}", cursor.position)),
+            "backlog" => {
+                format!("{} bytes, and {} retained", machine.webhook_backlog_bytes(), machine.retained_bytes())
+            }
+            "cursor" => {
+                let position = Position::new(args.text()?.parse()?);
+                let lost = if machine.is_lost_position(position) { ", lost" } else { "" };
+                format!("{} messages after {position}{lost}", machine.messages_after(position))
+            }
             "lost-changes" => {
                 let log = machine.broken_presence_log(Timestamp::from_millis(self.clock_ms));
                 format!("{}, log {:?}", machine.lost_presence_changes(), log.as_ref().map(TopicName::as_str))
@@ -275,6 +289,7 @@ impl Runner {
                     after: Position::new(args.option("after")?.unwrap_or(0)),
                     before: args.option("before")?.map(Position::new),
                     reverse: args.option("reverse")?.unwrap_or(false),
+                    view: if args.option("backlog")?.unwrap_or(false) { View::WithBacklog } else { View::Retained },
                 };
                 let page = machine.history(&args.topic()?, range, args.page_limit()?);
                 page.map_or("no such topic".into(), |page| self.describe_page(&page))
@@ -284,7 +299,11 @@ impl Runner {
                 let up_to = args.option("up_to")?.map_or(machine.position(), Position::new);
                 let unread =
                     scan_history_up_to(machine, &args.selection()?, WantedMessages::After(after), up_to).unread;
-                self.describe_page(&machine.read_refs(&locate_all(machine, unread, up_to), args.page_limit()?))
+                self.describe_page(&machine.read_refs(
+                    &locate_all(machine, unread, up_to),
+                    args.page_limit()?,
+                    View::Retained,
+                ))
             }
             "gaps" => {
                 let wanted = WantedMessages::After(Position::new(args.number("after")?));
@@ -295,7 +314,11 @@ impl Runner {
             "tail" => {
                 let HistoryScanResult { start_after: after, unread, .. } =
                     scan_history(machine, &args.selection()?, WantedMessages::Tail(args.number("count")?));
-                let page = machine.read_refs(&locate_all(machine, unread, machine.position()), args.page_limit()?);
+                let page = machine.read_refs(
+                    &locate_all(machine, unread, machine.position()),
+                    args.page_limit()?,
+                    View::Retained,
+                );
                 format!("after {after}\n{}", self.describe_page(&page))
             }
             "since" => scan_history(machine, &args.selection()?, WantedMessages::Since(args.time("ms")?))

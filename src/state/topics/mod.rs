@@ -6,6 +6,7 @@
 //! - Evicting many messages at once doesn't visit each of them: a topic keeps the total size and the digest of each
 //!   block of consecutive messages (`sums`).
 
+pub(super) mod backlog;
 pub(super) mod deleted_message_times;
 pub(super) mod dropped_tombstones;
 pub(super) mod emptied_topics;
@@ -19,6 +20,7 @@ pub(super) mod payloads;
 pub(super) mod policies;
 pub(super) mod queue;
 pub(super) mod retained;
+mod retention;
 pub(super) mod settings_cache;
 pub(super) mod sums;
 pub(super) mod tombstones;
@@ -26,5 +28,6 @@ pub(super) mod topic;
 pub(super) mod topic_map;
 pub(super) mod topic_table;
 pub(super) mod unindexed;
+pub(super) mod view;
 
 pub(crate) use self::topic::TopicInfo;

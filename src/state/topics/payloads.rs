@@ -7,13 +7,15 @@ use super::topic::{MessageMeta, TopicId};
 use crate::domain::{Message, Position};
 use crate::state::persist::packing;
 
-/// The retained messages that were published between two checkpoints. Their positions are consecutive,
-/// so they serve as indexes.
+/// The kept messages that were published between two checkpoints. Their positions are consecutive between
+/// [jumps](crate::state::jumps), so they serve as indexes.
 #[derive(Debug, Default)]
 pub(in crate::state) struct Memtable {
     /// The last position before this memtable.
     preceding_position: Position,
     by_position: Vec<Option<(TopicId, Arc<Message>)>>,
+    /// The first position and the first index of each run of consecutive positions.
+    runs: Vec<(Position, usize)>,
     messages: usize,
     bytes: u64,
     /// For each topic, the position up to which messages were evicted in bulk. These messages remain in `by_position`.
@@ -43,16 +45,21 @@ impl Memtable {
     }
 
     fn index(&self, position: Position) -> Option<usize> {
-        usize::try_from(position.get().checked_sub(self.preceding_position.get())?.checked_sub(1)?).ok()
+        let run = self.runs.partition_point(|(first, _)| *first <= position).checked_sub(1)?;
+        let (first_position, first_index) = self.runs.get(run)?;
+        usize::try_from(position.get() - first_position.get()).ok()?.checked_add(*first_index)
     }
 
     fn get(&self, position: Position) -> Option<&Arc<Message>> {
         let (_, message) = self.by_position.get(self.index(position)?)?.as_ref()?;
-        Some(message)
+        // A skipped position has the index of a message in the next run.
+        (message.position == position).then_some(message)
     }
 
     fn push(&mut self, topic: TopicId, message: Arc<Message>) {
-        debug_assert_eq!(self.index(message.position), Some(self.by_position.len()), "positions are dense");
+        if self.index(message.position) != Some(self.by_position.len()) {
+            self.runs.push((message.position, self.by_position.len()));
+        }
         self.messages += 1;
         self.bytes += message.size_bytes() as u64;
         self.by_position.push(Some((topic, message)));
@@ -78,8 +85,8 @@ pub(in crate::state) struct Payloads {
     topics_with_evictions: BTreeSet<TopicId>,
     /// The size of the evicted messages that the next checkpoint will delete from the store.
     freed_bytes: u64,
-    /// The size of all retained messages.
-    retained_bytes: u64,
+    /// The size of all kept messages, including those that are held for the webhook.
+    kept_bytes: u64,
     evictions: u64,
 }
 
@@ -94,29 +101,31 @@ pub(in crate::state) struct FrozenPayloads {
 
 impl Payloads {
     /// Creates the payloads of a restored state machine, whose messages up to `position` are all in the store.
-    pub(in crate::state) fn stored_up_to(position: Position, retained_bytes: u64) -> Self {
-        Self { current: Memtable::starting_after(position), retained_bytes, ..Self::default() }
+    pub(in crate::state) fn stored_up_to(position: Position, kept_bytes: u64) -> Self {
+        Self { current: Memtable::starting_after(position), kept_bytes, ..Self::default() }
     }
 
     pub(in crate::state) fn push(&mut self, topic: TopicId, message: Arc<Message>) {
-        self.retained_bytes += message.size_bytes() as u64;
+        self.kept_bytes += message.size_bytes() as u64;
         self.current.push(topic, message);
     }
 
-    pub(super) fn evict(&mut self, topic: TopicId, meta: &MessageMeta) {
+    pub(super) fn count_evictions(&mut self, messages: u64) {
+        self.evictions += messages;
+    }
+
+    pub(super) fn remove(&mut self, topic: TopicId, meta: &MessageMeta) {
         if self.current.remove(meta).is_some() {
-            self.evictions += 1;
-            self.retained_bytes -= meta.size_bytes();
+            self.kept_bytes -= meta.size_bytes();
         } else {
-            self.evict_stored(topic, 1, meta.size_bytes());
+            self.remove_stored(topic, 1, meta.size_bytes());
         }
     }
 
-    /// Evicts a topic's messages that are only in memory, up to a position. There may be millions, so they are only
+    /// Removes a topic's messages that are only in memory, up to a position. There may be millions, so they are only
     /// marked. The next checkpoint skips them, and frees them.
-    pub(super) fn evict_unstored(&mut self, topic: TopicId, up_to: Position, messages: u64, bytes: u64) {
-        self.evictions += messages;
-        self.retained_bytes -= bytes;
+    pub(super) fn remove_unstored(&mut self, topic: TopicId, up_to: Position, messages: u64, bytes: u64) {
+        self.kept_bytes -= bytes;
         self.current.messages -= usize::try_from(messages).expect("they are in memory");
         self.current.bytes -= bytes;
         self.current.bulk_evicted_bytes += bytes;
@@ -127,9 +136,8 @@ impl Payloads {
 
     /// Accounts for evicted messages that are in the store or being written to it, so that the next checkpoint deletes
     /// them.
-    pub(super) fn evict_stored(&mut self, topic: TopicId, messages: u64, bytes: u64) {
-        self.evictions += messages;
-        self.retained_bytes -= bytes;
+    pub(super) fn remove_stored(&mut self, topic: TopicId, messages: u64, bytes: u64) {
+        self.kept_bytes -= bytes;
         self.freed_bytes += bytes;
         if messages > 0 {
             self.topics_with_evictions.insert(topic);
@@ -145,8 +153,8 @@ impl Payloads {
         self.freed_bytes
     }
 
-    pub(in crate::state) fn retained_bytes(&self) -> u64 {
-        self.retained_bytes
+    pub(in crate::state) fn kept_bytes(&self) -> u64 {
+        self.kept_bytes
     }
 
     pub(in crate::state) fn evictions(&self) -> u64 {

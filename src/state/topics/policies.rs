@@ -1,9 +1,9 @@
 //! Topic policies.
 
 use crate::domain::{DefaultSettings, Ending, POLICIES_MAX, Pattern, TopicName, TopicPolicy, TopicSettings};
-use crate::state::Machine;
 use crate::state::log::{Outcome, Refusal, Reply};
 use crate::state::persist::row_set::RowSet;
+use crate::state::{FormatVersion, Machine};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PolicyRow {
@@ -84,7 +84,9 @@ impl Machine {
 
     /// The settings for a new topic: `default`, overridden by the matching policy.
     pub(in crate::state) fn new_topic_settings(&self, name: &TopicName, default: DefaultSettings) -> TopicSettings {
-        let default = default.into();
+        // The check of the format is for replay, and for nodes of the previous release.
+        let default_age_seconds = (self.format >= FormatVersion::V12).then_some(default.retention.max_age_seconds);
+        let default = TopicSettings { default_age_seconds, ..default.into() };
         self.policy_for(name).map(|policy| policy.settings.applied_to(&default)).unwrap_or(default)
     }
 }

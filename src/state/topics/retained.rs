@@ -1,4 +1,4 @@
-//! The index of the messages that a topic retains.
+//! The index of the messages that a topic keeps.
 
 use std::ops::Range;
 

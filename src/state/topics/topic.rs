@@ -1,4 +1,4 @@
-//! One topic: its settings, the index of its retained messages, and its idempotency keys.
+//! One topic: its settings, the index of its messages, and its idempotency keys.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::expiry::{ExpiryCheck, expires_at, is_expired};
+use super::backlog::{BacklogShare, Held};
+use super::expiry::{ExpiryCheck, expires_at};
 use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
 use super::retained::RetainedMessages;
 use super::tombstones::DeletedTopicPositions;
-use crate::domain::{
-    Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, TopicSettings,
-    WriterSeq,
-};
+use crate::domain::{Expiry, Message, NewMessage, Position, Seq, Timestamp, TopicName, TopicSettings, WriterSeq};
 use crate::state::DedupWindow;
 use crate::state::log::encoding::{Format9Settings, settings_in_outcome};
 use crate::state::persist::digest::{self, Digest};
@@ -120,6 +118,12 @@ pub(in crate::state) struct LastEvictedMessage {
     pub(in crate::state) created_at: Timestamp,
 }
 
+impl LastEvictedMessage {
+    pub(super) fn of(meta: &MessageMeta) -> Self {
+        Self { position: meta.position, created_at: meta.created_at }
+    }
+}
+
 #[derive(Debug)]
 pub(in crate::state) struct Topic {
     pub(in crate::state) id: TopicId,
@@ -131,11 +135,13 @@ pub(in crate::state) struct Topic {
     /// An upper bound for the message positions of deleted topics with the same name, used to report gaps.
     pub(in crate::state) predecessor_position: Position,
     rare: Option<Box<RarelyUsedFields>>,
-    pub(in crate::state) evicted: LastEvictedMessage,
+    /// The newest message before [`Self::kept`].
+    pub(in crate::state) dropped: LastEvictedMessage,
     /// The count of all topics' evictions as of this topic's last eviction, which tells whether it has evicted since a
     /// given moment. It is not replicated.
     pub(in crate::state) eviction_count_at_last_eviction: u64,
-    pub(in crate::state) retained: RetainedMessages,
+    /// The messages that are held for the webhook, followed by the retained ones. Readers use a [view](Self::view).
+    pub(in crate::state) kept: RetainedMessages,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
     /// The digest of the topic's row, cached so that comparing nodes needn't encode all topics.
@@ -143,7 +149,8 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) row_digest: Digest,
 }
 
-/// Fields that are allocated only for a topic that was reconfigured or recreated, or that uses writer seqs.
+/// Fields that are allocated only for a topic that was reconfigured or recreated, uses writer seqs, or holds
+/// messages for the webhook.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::state) struct RarelyUsedFields {
     /// When the expiry was set. Idle time counts from then at the earliest, so that setting an expiry doesn't delete an
@@ -154,6 +161,7 @@ pub(in crate::state) struct RarelyUsedFields {
     predecessor_deletion_position: Option<Position>,
     /// The highest writer seq that the topic has accepted, or zero if there was none.
     pub(in crate::state) writer_seq: WriterSeq,
+    held: Held,
 }
 
 impl Topic {
@@ -174,9 +182,9 @@ impl Topic {
             created_at,
             predecessor_position: predecessor_positions.last_position,
             rare: None,
-            evicted: LastEvictedMessage::default(),
+            dropped: LastEvictedMessage::default(),
             eviction_count_at_last_eviction: 0,
-            retained: RetainedMessages::starting_at(Self::SEQ_FIRST),
+            kept: RetainedMessages::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
             expiry_check: ExpiryCheck::NEVER,
             row_digest: Digest::default(),
@@ -196,19 +204,41 @@ impl Topic {
     pub(in crate::state) fn update_rare_fields(&mut self, change: impl FnOnce(&mut RarelyUsedFields)) {
         let mut rare = self.rare_fields();
         change(&mut rare);
-        if rare != self.rare_fields() {
-            self.rare = Some(Box::new(rare));
+        if rare == self.usual_fields() {
+            self.rare = None;
+        } else {
+            **self.rare.get_or_insert_with(|| Box::new(rare)) = rare;
         }
     }
 
     fn rare_fields(&self) -> RarelyUsedFields {
-        let usual = RarelyUsedFields {
+        self.rare.as_deref().copied().unwrap_or_else(|| self.usual_fields())
+    }
+
+    fn usual_fields(&self) -> RarelyUsedFields {
+        RarelyUsedFields {
             expiry_set_at: self.created_at,
             end_set_at: self.created_at,
             predecessor_deletion_position: None,
             writer_seq: WriterSeq::default(),
-        };
-        self.rare.as_deref().copied().unwrap_or(usual)
+            held: Held::default(),
+        }
+    }
+
+    /// How many of the kept messages are evicted, and held only for the webhook.
+    pub(in crate::state) fn held(&self) -> Held {
+        self.rare.as_ref().map(|rare| rare.held).unwrap_or_default()
+    }
+
+    pub(in crate::state) fn set_held(&mut self, held: Held) {
+        if held != self.held() {
+            self.update_rare_fields(|rare| rare.held = held);
+        }
+    }
+
+    pub(super) fn backlog_share(&self) -> BacklogShare {
+        let held = self.held();
+        if held.messages == 0 { None } else { Some((self.kept.oldest()?.position, held)) }
     }
 
     /// The highest writer seq that the topic has accepted, even if its message was evicted, or zero if there was none.
@@ -218,7 +248,7 @@ impl Topic {
 
     /// The position of the topic's newest message, even if it was evicted, or zero if there was none.
     pub(in crate::state) fn last_position(&self) -> Position {
-        self.retained.newest().map_or(self.evicted.position, |meta| meta.position)
+        self.kept.newest().map_or(self.dropped.position, |meta| meta.position)
     }
 
     /// The lowest cursor after which the topic has neither a message nor a gap.
@@ -228,17 +258,17 @@ impl Topic {
 
     /// The total size of the retained messages.
     pub(in crate::state) fn bytes(&self) -> u64 {
-        self.retained.sums().bytes
+        self.kept.sums().bytes - self.held().bytes
     }
 
     pub(in crate::state) fn info(&self) -> TopicInfo {
-        let seqs = self.retained.numbers();
+        let seqs = self.retained().seqs();
         TopicInfo {
             name: self.name.clone(),
             settings: TopicSettings::clone(&self.settings),
             ended: self.closed,
             created_at: self.created_at,
-            messages: self.retained.len(),
+            messages: seqs.end - seqs.start,
             bytes: self.bytes(),
             first_seq: Seq::new(seqs.start),
             next_seq: Seq::new(seqs.end),
@@ -267,20 +297,23 @@ impl Topic {
             end_set_at,
             keys_evicted_early_up_to: self.keys.evicted_early_up_to,
             writer_seq: self.writer_seq(),
+            default_age_seconds: self.settings.default_age_seconds,
+            held_messages: self.held().messages,
         }
     }
 
     /// The seq that the next message will get.
     pub(in crate::state) fn next_seq(&self) -> Seq {
-        Seq::new(self.retained.numbers().end)
+        Seq::new(self.kept.numbers().end)
     }
 
-    /// Appends a message, then evicts what exceeds the limits.
+    /// Appends a message, then evicts what exceeds the limits. Evicted messages after `held_after` are held.
     pub(in crate::state) fn append(
         &mut self,
         message: NewMessage,
         position: Position,
         created_at: Timestamp,
+        held_after: Option<Position>,
         payloads: &mut Payloads,
     ) -> Arc<Message> {
         let NewMessage { value, headers, kind, end: is_final, key } = message;
@@ -293,72 +326,11 @@ impl Topic {
             self.keys.insert(IdempotencyRecord::of(&message, key, fingerprint));
         }
 
-        self.retained.push(MessageMeta::of(&message));
+        self.kept.push(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
-        self.evict_excess(payloads);
-        self.retained.update_block_sums();
+        self.evict_excess(held_after, payloads);
+        self.kept.update_block_sums();
         message
-    }
-
-    /// Evicts the messages of a topic that is deleted.
-    pub(in crate::state) fn evict_all(mut self, payloads: &mut Payloads) {
-        self.evict_until(|_, _| false, payloads);
-    }
-
-    /// Evicts all messages that exceed the retention limits. It works in bulk, because a lowered limit may evict
-    /// millions.
-    pub(in crate::state) fn enforce_retention(&mut self, now: Timestamp, payloads: &mut Payloads) {
-        let Retention { max_messages, max_bytes, .. } = self.settings.retention;
-        let max_age = self.max_age();
-
-        let first_unexpired = self.retained.partition_point(|meta| is_expired(meta.created_at, max_age, now));
-        let first_allowed = first_unexpired.max(self.retained.numbers().end.saturating_sub(max_messages));
-        let excess_bytes = self.bytes().saturating_sub(max_bytes);
-        self.evict_until(|first, evicted_bytes| first >= first_allowed && evicted_bytes >= excess_bytes, payloads);
-    }
-
-    /// Evicts the oldest messages in bulk until `is_enough` returns true. `is_enough` gets the first seq that would
-    /// remain, and the number of bytes that would be evicted.
-    fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
-        let start = self.retained.numbers().start;
-        let (end, evicted) = self.retained.shortest_prefix(is_enough);
-        let Some(last) = self.retained.range(start..end).next_back().copied() else { return };
-
-        // The older of the evicted messages may be in the store, and the newer ones in the current memtable.
-        let unstored = self.retained.partition_point(|meta| meta.position < payloads.first_unstored()).min(end);
-        let (_, stored) = self.retained.shortest_prefix(|first, _| first >= unstored);
-        payloads.evict_stored(self.id, unstored - start, stored.bytes);
-        payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
-
-        self.evicted = LastEvictedMessage { position: last.position, created_at: last.created_at };
-        self.eviction_count_at_last_eviction = payloads.evictions();
-        self.retained.remove_before(end, evicted);
-        self.retained.update_block_sums();
-    }
-
-    /// Evicts the oldest messages until number and bytes are within their limits.
-    fn evict_excess(&mut self, payloads: &mut Payloads) {
-        while self.retained.len() > self.settings.retention.max_messages
-            || self.bytes() > self.settings.retention.max_bytes
-        {
-            self.evict_oldest(payloads);
-        }
-    }
-
-    /// The size that the topic would retain after appending messages of these sizes.
-    pub(in crate::state) fn bytes_after_append(&self, sizes: &[u64]) -> u64 {
-        let new = || sizes.iter().copied();
-        let mut count = self.retained.len() + sizes.len() as u64;
-        let mut bytes = self.bytes() + new().sum::<u64>();
-
-        for oldest in self.retained.range(self.retained.numbers()).map(MessageMeta::size_bytes).chain(new()) {
-            if count <= self.settings.retention.max_messages && bytes <= self.settings.retention.max_bytes {
-                break;
-            }
-            count -= 1;
-            bytes -= oldest;
-        }
-        bytes
     }
 
     /// Removes expired messages and keys, at most `steps_max`. Returns how many.
@@ -369,33 +341,14 @@ impl Topic {
         steps_max: usize,
         payloads: &mut Payloads,
     ) -> usize {
-        let evicted = self.evict_expired(now, steps_max, payloads);
-        evicted + self.keys.prune_expired(window, now, steps_max - evicted)
-    }
-
-    /// Evicts expired messages, at most `steps_max`. Returns how many.
-    fn evict_expired(&mut self, now: Timestamp, steps_max: usize, payloads: &mut Payloads) -> usize {
-        let max_age = self.max_age();
-        let is_expired = |meta: &MessageMeta| is_expired(meta.created_at, max_age, now);
-        let mut steps = 0;
-        while steps < steps_max && self.retained.oldest().is_some_and(is_expired) {
-            self.evict_oldest(payloads);
-            steps += 1;
-        }
-        steps
-    }
-
-    fn evict_oldest(&mut self, payloads: &mut Payloads) {
-        let Some(meta) = self.retained.pop() else { return };
-        self.evicted = LastEvictedMessage { position: meta.position, created_at: meta.created_at };
-        payloads.evict(self.id, &meta);
-        self.eviction_count_at_last_eviction = payloads.evictions();
+        let dropped = self.drop_expired(now, steps_max, payloads);
+        dropped + self.keys.prune_expired(window, now, steps_max - dropped)
     }
 
     /// The earliest time at which a message, an idempotency key or the topic itself expires, or at which the idle topic
     /// ends.
     pub(in crate::state) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
-        let message = self.retained.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
+        let message = self.kept.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
         let key = self.keys.next_expiry(window);
         message.into_iter().chain(key).chain(self.expires_at()).chain(self.ends_at()).min()
     }
@@ -421,59 +374,20 @@ impl Topic {
         expires_at(self.published_at().max(self.rare_fields().end_set_at), Duration::from_secs(after.into()))
     }
 
-    /// Ends a topic that has been idle for too long, by appending a final message.
-    pub(in crate::state) fn end_idle(
-        &mut self,
-        position: Position,
-        now: Timestamp,
-        payloads: &mut Payloads,
-    ) -> Arc<Message> {
-        let message = NewMessage::new(JsonText::parse("null").expect("JSON"), Headers::for_cut("idle"), None, None);
-        self.append(message.closing_topic(), position, now, payloads)
-    }
-
     pub(in crate::state) fn published_at(&self) -> Timestamp {
-        self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at)
+        self.kept.newest().map_or(self.dropped.created_at, |meta| meta.created_at)
     }
 
-    fn max_age(&self) -> Duration {
+    pub(super) fn max_age(&self) -> Duration {
         Duration::from_secs(self.settings.retention.max_age_seconds)
-    }
-
-    /// The position of the first retained message published at `time` or later. If the newest evicted message is also
-    /// that recent, its position is returned instead.
-    pub(in crate::state) fn first_since(&self, time: Timestamp) -> Option<Position> {
-        if self.evicted.position > Position::ZERO && self.evicted.created_at >= time {
-            return Some(self.evicted.position);
-        }
-        let seq = self.retained.partition_point(|meta| meta.created_at < time);
-        Some(self.retained.get(seq)?.position)
     }
 
     /// The highest position that this topic's timestamps prove to be older than `time`, or zero.
     pub(in crate::state) fn last_before(&self, time: Timestamp) -> Position {
-        let since = self.retained.partition_point(|meta| meta.created_at < time);
-        let retained = self.retained.range(self.retained.numbers().start..since).next_back().map(|meta| meta.position);
-        let evicted = (self.evicted.created_at < time).then_some(self.evicted.position);
+        let since = self.kept.partition_point(|meta| meta.created_at < time);
+        let kept = self.kept.range(self.kept.numbers().start..since).next_back().map(|meta| meta.position);
+        let dropped = (self.dropped.created_at < time).then_some(self.dropped.position);
         let deleted = (self.created_at < time).then_some(self.predecessor_position);
-        retained.max(evicted).max(deleted).unwrap_or_default()
-    }
-
-    /// Whether an evicted message that was published at `created_at` made room for newer messages. Otherwise it has
-    /// expired, or the topic was emptied.
-    pub(in crate::state) fn was_evicted_by_newer_messages(&self, created_at: Timestamp, now: Timestamp) -> bool {
-        self.retained.oldest().is_some() && !is_expired(created_at, self.max_age(), now)
-    }
-
-    /// The number and the bytes of the retained messages after a position.
-    pub(in crate::state) fn size_after(&self, position: Position) -> (u64, u64) {
-        let seq = self.seq_after(position);
-        let (_, before) = self.retained.shortest_prefix(|first, _| first >= seq);
-        (self.retained.numbers().end - seq, self.bytes() - before.bytes)
-    }
-
-    /// The seq of the first retained message after a position.
-    pub(in crate::state) fn seq_after(&self, position: Position) -> u64 {
-        self.retained.partition_point(|meta| meta.position <= position)
+        kept.max(dropped).max(deleted).unwrap_or_default()
     }
 }

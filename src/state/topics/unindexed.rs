@@ -31,7 +31,7 @@ impl UnindexedTopics {
         let id = topic.id;
         if let Some(slot) = self.by_id.get_mut(id) {
             let old = std::mem::replace(slot, topic);
-            slot.retained.reuse_allocation(old.retained);
+            slot.kept.reuse_allocation(old.kept);
             if old.name == slot.name {
                 slot.name = old.name;
                 return;

@@ -3,4 +3,5 @@
 mod diverged_volumes;
 mod overwriting;
 mod recover_command;
+mod restored_volumes;
 mod save_and_restore;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::support::backup::{
     RECOVER, assert_resumes_after_a_gap, recover, roll_back, save_backup, snapshot, without_epoch,
 };
-use crate::support::cluster::{Cluster, FsyncFaults, Message, Node, Subscriber, copy_dir, wait_until};
+use crate::support::cluster::{Cluster, FsyncFaults, Message, Node, copy_dir, wait_until};
 use crate::support::files::{content, files_with};
 use crate::support::health::{finding, wait_for_finding};
 use crate::support::program::{repl, run_command};
@@ -129,24 +129,6 @@ async fn each_kind_of_backup_restores_a_single_node_in_a_new_epoch() {
 #[ignore = "slow"]
 async fn each_kind_of_backup_restores_a_cluster_in_a_new_epoch() {
     check_restores(3).await;
-}
-
-#[tokio::test]
-async fn a_node_that_was_rolled_back_to_an_old_copy_suggests_the_recover_command() {
-    let (mut cluster, _) = with_orders(1).await;
-    let copy = cluster.path("copy");
-    let node = &mut cluster.nodes[0];
-    snapshot(node, &copy).await;
-    let lost = cluster.client.publish(node.url(), "orders", json!("after the snapshot")).await;
-    node.kill();
-    roll_back(node, &copy);
-    node.start().await;
-    let path = format!("/sse?topic=orders&after={}", lost.id);
-    for subscriber in [(); 3].map(|()| Subscriber::of(&cluster.client, node.url(), &path)) {
-        subscriber.wait_for_event("repl.gap").await;
-    }
-    node.stop().await;
-    assert_eq!(node.log().matches("repl recover --force-new-cluster").count(), 1);
 }
 
 #[tokio::test]

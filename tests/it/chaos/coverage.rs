@@ -74,11 +74,14 @@ pub(super) enum CoveragePoint {
     /// is sent to the webhook.
     RowBehindRetentionOfOne,
     WebhookGap,
+    /// Topics evicted messages while the receiver was down, and the receiver had to get all of them.
+    WebhookBacklog,
     /// The receiver got a message again after acknowledging it.
     WebhookRepeat,
     /// A node started without its data, or without its checkpoint.
     NodeRebuilt,
     SnapshotInstalled,
+    VolumesRestored,
     EphemeralLeft,
     /// An ephemeral node was removed while it was paused, and rejoined without a restart.
     EphemeralRejoined,
@@ -124,9 +127,11 @@ impl CoveragePoint {
             Self::DisconnectedBeyondGrace,
             Self::RowBehindRetentionOfOne,
             Self::WebhookGap,
+            Self::WebhookBacklog,
             Self::WebhookRepeat,
             Self::NodeRebuilt,
             Self::SnapshotInstalled,
+            Self::VolumesRestored,
             Self::EphemeralLeft,
             Self::EphemeralRejoined,
         ];
@@ -158,6 +163,8 @@ impl CoveragePoint {
             Self::PatternFanout | Self::IdlePatternFanout => scenario.pattern_fanout,
             Self::CompetingWriterRefusedWithoutKey => scenario.competing_writers,
             Self::RowBehindRetentionOfOne => scenario.has(Feature::Outbox) && scenario.has(Feature::Webhook),
+            Self::WebhookBacklog => scenario.has(Feature::Webhook) && !scenario.floods(),
+            Self::VolumesRestored => scenario.has(Feature::Backups),
             Self::EphemeralLeft | Self::EphemeralRejoined => scenario.ephemerals,
             _ => true,
         }

@@ -59,6 +59,13 @@ fn the_fixed_scenarios_check_delivery_and_deletions_during_a_fault() {
     }
 }
 
+#[test]
+fn the_fixed_scenarios_check_the_webhooks_backlog_and_restore_volumes() {
+    for point in [CoveragePoint::WebhookBacklog, CoveragePoint::VolumesRestored] {
+        assert!(any_scenario(|scenario| point.is_reachable_in(scenario)), "{point:?}");
+    }
+}
+
 fn any_scenario(predicate: impl Fn(&Scenario) -> bool) -> bool {
     SEEDS.into_iter().any(|seed| predicate(&Scenario::draw(seed)))
 }

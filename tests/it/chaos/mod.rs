@@ -7,7 +7,7 @@
 //! | Part | Modules |
 //! |---|---|
 //! | Generating and running scenarios | [scenario], [fixed], [runner], [run], [testbed], [coverage] |
-//! | Faults | [fault], [nemesis], [ephemerals], [small_topics] |
+//! | Faults | [fault], [nemesis], [ephemerals], [small_topics], [volumes] |
 //! | The main workload | [load], [publisher], [reads], [subscribers], [topics] |
 //! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [late_commands], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
 //! | Checks | [violation] lists them all. [checker], [delivery], [pattern_reader], [stalls], [quiescence], [logs] |
@@ -70,6 +70,7 @@ mod testbed;
 mod topics;
 mod upgrade;
 mod violation;
+mod volumes;
 mod webhook;
 mod worker;
 

@@ -22,6 +22,7 @@ use super::stalls::Activity;
 use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::violation::Violation;
+use super::webhook::Webhook;
 use super::{backup, late_commands, outbox, quiescence, small_topics};
 use crate::support::cluster::{
     Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within,
@@ -205,7 +206,10 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Backup => drop(backup::save(self.testbed, node).await),
             Fault::Flood => self.load.begin_flood(),
-            Fault::ReceiverDown => self.testbed.webhook.iter().for_each(|webhook| webhook.set_down(true)),
+            Fault::ReceiverDown => {
+                let webhook = self.testbed.webhook.as_ref().expect("the scenario has a webhook");
+                with_timeout("an outage of the receiver begins", webhook.begin_outage(&mut self.client)).await;
+            }
             Fault::DatabaseDown => self.postgres().kill(),
             Fault::DatabaseHangs => {
                 let query = format!("select pid from pg_stat_activity where usename = '{}'", outbox::ROLE);
@@ -248,7 +252,7 @@ impl<'a> Nemesis<'a> {
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(FsyncFaults::restore),
             Fault::HungDisk => self.testbed.fsyncs[node].restore(),
             Fault::GrowAndShrink => self.shrink().await,
-            Fault::ReceiverDown => self.testbed.webhook.iter().for_each(|webhook| webhook.set_down(false)),
+            Fault::ReceiverDown => self.testbed.webhook.iter().for_each(Webhook::end_outage),
             Fault::DatabaseDown => self.postgres().start().await,
             Fault::DatabaseHangs => self.resume_database(),
             Fault::RowsHidden => {

@@ -29,7 +29,7 @@ use super::testbed::Testbed;
 use super::topics::{self, Topics};
 use super::violation::Violation;
 use super::worker::Worker;
-use super::{backup, competing_writers, limits, quiescence, reads, revocations, streamed_responses};
+use super::{backup, competing_writers, limits, quiescence, reads, revocations, streamed_responses, volumes};
 use crate::support::cluster::{Usage, with_timeout};
 
 /// The workloads of a running scenario, and the history that they record.
@@ -97,6 +97,13 @@ pub(super) async fn run_scenario(testbed: &mut Testbed) {
     Box::pin(run.finish(testbed)).await;
     if testbed.cluster.nodes.len() > 1 {
         testbed.wait_until_compared(after_faults).await;
+    }
+
+    if let Some(webhook) = &testbed.webhook {
+        webhook.check_backlog(&scenario);
+    }
+    if scenario.has(Feature::Backups) {
+        volumes::restore(testbed).await;
     }
 }
 

@@ -246,6 +246,10 @@ impl Scenario {
         if seed % 5 == 2 && scenario.nodes > 1 && scenario.extra_topics == 0 {
             scenario.round_trip = Some(DISTANT_ROUND_TRIP);
         }
+        if scenario.has(Feature::Webhook) {
+            let faults = vec![Fault::ReceiverDown, Fault::KillLeader];
+            scenario.phases.insert(0, FaultPhase { faults, duration: Duration::ZERO, burst: false });
+        }
         scenario
     }
 
@@ -282,6 +286,11 @@ impl Scenario {
     /// Whether a topic may forget a key during the scenario.
     pub(super) fn forgets_keys(&self) -> bool {
         self.has(Feature::ShortKeys) || self.key_limit.is_some()
+    }
+
+    /// Whether more may be published than the webhook's backlog holds.
+    pub(super) fn floods(&self) -> bool {
+        self.faults().any(|fault| fault == Fault::Flood)
     }
 
     pub(super) fn faults(&self) -> impl Iterator<Item = Fault> {

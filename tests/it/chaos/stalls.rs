@@ -57,7 +57,7 @@ impl Activity {
     fn is_named_by(self, finding: &str) -> bool {
         let is_own = match self {
             Self::Publishes => false,
-            Self::Outbox => ["outbox_failing", "outbox_held"].contains(&finding),
+            Self::Outbox => finding == "outbox_failing",
             Self::Webhook => finding == "webhook_failing",
             Self::Repair => finding == "store_damaged",
             Self::Space => finding.contains("backup"),

@@ -13,9 +13,10 @@ use super::scenario::{Feature, Pace, Scenario};
 use super::testbed::Testbed;
 use super::{numbers, print_progress, program_under_test};
 use crate::support::ca::TestCa;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Client, Cluster, wait_until};
+use crate::support::tokens;
 
-const FEATURES: [Feature; 8] = [
+const FEATURES: [Feature; 9] = [
     Feature::Patterns,
     Feature::Batches,
     Feature::MultiTopicBatches,
@@ -24,6 +25,7 @@ const FEATURES: [Feature; 8] = [
     Feature::Presence,
     Feature::Hub,
     Feature::Webhook,
+    Feature::Outbox,
 ];
 
 /// With each mix of builds, every node leads once, publishes go on while a node is down, and a node receives a snapshot.
@@ -39,47 +41,73 @@ enum PeerCredential {
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_without_a_secret_keeps_the_guarantees() {
-    upgrade_and_roll_back(&[], &[]).await;
+    roll_back_and_upgrade(&[], &[]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_with_a_secret_keeps_the_guarantees() {
-    upgrade_and_roll_back(&[PeerCredential::Secret], &FAULTS).await;
+    roll_back_and_upgrade(&[PeerCredential::Secret], &FAULTS).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_with_certificates_keeps_the_guarantees() {
-    upgrade_and_roll_back(&[PeerCredential::Certificate], &[]).await;
+    roll_back_and_upgrade(&[PeerCredential::Certificate], &[]).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn a_rolling_upgrade_with_a_secret_and_certificates_keeps_the_guarantees() {
-    upgrade_and_roll_back(&[PeerCredential::Secret, PeerCredential::Certificate], &FAULTS).await;
+    roll_back_and_upgrade(&[PeerCredential::Secret, PeerCredential::Certificate], &FAULTS).await;
 }
 
 #[tokio::test]
 #[ignore = "needs the last release: run `make upgrade`"]
 async fn during_a_rolling_upgrade_the_cli_of_each_version_can_back_up_a_node_of_the_other() {
-    let old = old_build();
-    let new = program_under_test();
-    for (program, command) in [(&old, &new), (&new, &old)] {
-        let mut cluster = Cluster::without_nodes(&[]);
-        cluster.prepare(&[]);
-        let file = cluster.path("backup").display().to_string();
-        let node = &mut cluster.nodes[0];
-        node.set_program(program);
-        node.start().await;
+    let programs = [old_build(), program_under_test()];
+    let mut cluster = mixed_cluster(&programs, &[]).await;
+    let file = cluster.path("backup").display().to_string();
+    for (node, command) in cluster.nodes.iter_mut().zip(programs.iter().rev()) {
         node.set_program(command);
 
-        // The second backup replaces the first.
-        for _ in 0..2 {
-            let (code, text) = node.run(&["backup", "save", "--force", &file]).await;
+        for arguments in [&["backup", "save", "--force", &file][..], &["backup", "verify", &file]] {
+            let (code, text) = node.run(arguments).await;
             assert_eq!(code, Some(0), "{text}");
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the last release: run `make upgrade`"]
+async fn a_rolling_upgrade_raises_the_format_with_the_last_node_and_stores_a_users_retry_once() {
+    let programs = [old_build(), program_under_test()];
+    let mut cluster = mixed_cluster(&programs, &["--auto-create"]).await;
+    let urls = cluster.urls();
+    let publish_as = async |user: &str, node: usize, key: &str| {
+        let client = Client::with(None, Some(&tokens::sign(user, &json!({ "publish": ["chat"] }))));
+        let request = client.publish_request(&urls[node], "chat", &json!(user)).header("idempotency-key", key);
+        client.send_with_retries(request).await.status
+    };
+    assert_eq!([publish_as("ada", 0, "old").await, publish_as("ada", 1, "old").await], [201, 200]);
+    assert_eq!([publish_as("ada", 1, "new").await, publish_as("ada", 0, "new").await], [201, 200]);
+
+    let (code, text) = cluster.nodes[1].try_admin(&["upgrade-format"]).await;
+    assert!(code == Some(1) && text.contains("node 1"), "{text}");
+    wait_until("health names the old node", async || {
+        let (_, status) = cluster.nodes[1].try_admin(&["status"]).await;
+        (status.contains("format 11, because of node 1") && status.contains("`repl cluster remove 1`")).then_some(())
+    })
+    .await;
+
+    cluster.nodes[0].kill();
+    cluster.nodes[0].set_program(&programs[1]);
+    cluster.nodes[0].start().await;
+    for node in &cluster.nodes {
+        node.wait_for_log("Data format 12 has begun").await;
+    }
+    assert_eq!([publish_as("ada", 0, "old").await, publish_as("ada", 1, "new").await], [200, 200]);
+    assert_eq!(publish_as("bob", 0, "old").await, 201);
 }
 
 #[tokio::test]
@@ -107,23 +135,40 @@ async fn an_ephemeral_node_joins_the_last_release_and_stays_ephemeral_through_a_
     cluster.wait_for_views("it is ephemeral", |view| view.ids(|member| member.ephemeral) == [id]).await;
 }
 
-/// Upgrades one node after another, with `faults` in each mix of builds. Then takes all back to the last release, and
-/// checks the guarantees.
-async fn upgrade_and_roll_back(credentials: &[PeerCredential], faults: &[Fault]) {
+/// Starts a node of each program. They require tokens.
+async fn mixed_cluster(programs: &[PathBuf], arguments: &[&str]) -> Cluster {
+    let mut cluster = Cluster::without_nodes(arguments);
+    let secret = cluster.write_token_secret();
+    cluster.configure(vec![format!("--token-secret-file={secret}")], None);
+    for program in programs {
+        let node = cluster.prepare_next();
+        cluster.nodes[node].set_program(program);
+        cluster.nodes[node].start().await;
+    }
+    cluster
+}
+
+/// Upgrades all nodes but the last, with `faults` in each mix of builds, and takes them back to the last release. Then
+/// upgrades all, which begins the newest data format, and checks the guarantees.
+async fn roll_back_and_upgrade(credentials: &[PeerCredential], faults: &[Fault]) {
     let mut upgrade = Box::pin(RollingUpgrade::start(credentials)).await;
 
-    upgrade.restart(0, &program_under_test()).await;
-    for node in 1..3 {
+    for node in 0..2 {
+        upgrade.restart(node, &program_under_test()).await;
         for &fault in faults {
             upgrade.inject(fault).await;
         }
         assert_long_key_is_deduplicated(&upgrade.testbed.cluster, node).await;
-        upgrade.restart(node, &program_under_test()).await;
+    }
+    for node in 0..2 {
+        upgrade.restart(node, &old_build()).await;
     }
 
     for node in 0..3 {
-        upgrade.restart(node, &old_build()).await;
+        upgrade.restart(node, &program_under_test()).await;
     }
+    upgrade.testbed.cluster.nodes[0].wait_for_log("Data format 12 has begun").await;
+    upgrade.inject(Fault::KillLeader).await;
     Box::pin(upgrade.finish()).await;
 }
 

@@ -33,6 +33,10 @@ pub(super) enum Violation {
     LimitExceeded { kind: &'static str, count: u64 },
     /// A backup couldn't be saved, verified or restored, or lacks messages.
     BadBackup(String),
+    /// After the volumes were restored, a new message got the id of a lost one.
+    IdReused { id: String },
+    /// A reader that resumed after a lost message got no gap, or not all new messages.
+    LostCursorAccepted { received: Vec<String> },
     /// A node exited without being told to, or didn't start.
     UnexpectedExit { node: usize, last_line: String },
     /// An ephemeral node exited without being told to, or panicked.
@@ -55,6 +59,8 @@ pub(super) enum Violation {
     BadWebhookRequest(String),
     /// The webhook keeps posting messages of a topic that was deleted.
     PostedAfterDeletion { topic: String },
+    /// The webhook missed messages that their topic had evicted by number or size, although they fit in the backlog.
+    LostDespiteBacklog { topic: String },
     /// The webhook missed outbox rows of a topic with the default retention, although its receiver always responded
     /// promptly.
     RowsOutranWebhook,

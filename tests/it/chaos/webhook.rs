@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::churn::{DELETED_PATTERN, Deletions};
+use super::client::{Request, WorkloadClient};
 use super::coverage::CoveragePoint;
 use super::fault::Fault;
 use super::history::{Seen, Subscriber};
 use super::outbox::{BULK_TOPIC, LATEST_TOPIC};
 use super::quiescence::WEBHOOK_LOSS;
 use super::recorder::Recorder;
-use super::scenario::{ReceiverMode, Scenario};
+use super::scenario::{ReceiverMode, Retention, Scenario};
 use super::stalls::{Activity, ProgressTracker};
 use super::topics::{self, Topics, position};
 use super::violation::Violation;
@@ -24,6 +25,9 @@ use crate::support::cluster::{Message, Receiver, WebhookRequest, wait_until};
 // These limits of a request come from docs/webhook.md.
 const MESSAGES_MAX: usize = 100;
 const BODY_BYTES_MAX: usize = 100 * 1024;
+
+/// A topic that keeps one message, and gets several at the start of each outage of the receiver.
+const OUTAGE_TOPIC: &str = "outage";
 
 const SLOW_RESPONSE: Duration = Duration::from_millis(400);
 
@@ -81,6 +85,7 @@ struct Body {
 
 #[derive(Deserialize)]
 struct Gap {
+    reason: String,
     topics: BTreeSet<String>,
     #[serde(default)]
     truncated: bool,
@@ -112,13 +117,23 @@ impl Webhook {
     /// The arguments that configure the webhook on a node.
     pub(super) fn arguments(&self) -> Vec<String> {
         let settings = ["--webhook-url", &self.receiver.url, "--webhook-secret-file", &self.receiver.secret_file];
-        let patterns = [topics::PATTERN, DELETED_PATTERN, BULK_TOPIC, LATEST_TOPIC];
+        let patterns = [topics::PATTERN, DELETED_PATTERN, BULK_TOPIC, LATEST_TOPIC, OUTAGE_TOPIC];
         let patterns = patterns.into_iter().flat_map(|pattern| ["--webhook-match", pattern]);
         settings.into_iter().chain(patterns).map(str::to_owned).collect()
     }
 
-    pub(super) fn set_down(&self, is_down: bool) {
-        self.responder.lock().is_down = is_down;
+    /// Makes the receiver refuse everything, and then makes a topic evict messages.
+    pub(super) async fn begin_outage(&self, client: &mut WorkloadClient) {
+        self.responder.lock().is_down = true;
+
+        topics::create(client, OUTAGE_TOPIC, Some(Retention::Messages(1))).await;
+        let lines = [r#"{"value":0}"#; 10].join("\n");
+        let publish = Request::post_with_type(&format!("/topics/{OUTAGE_TOPIC}"), "application/x-ndjson", lines);
+        client.retry_until_status(&publish, &[201]).await;
+    }
+
+    pub(super) fn end_outage(&self) {
+        self.responder.lock().is_down = false;
     }
 
     /// Waits for the message at position `end`. Returns the acknowledged messages of `topics`, deduplicated, as a
@@ -187,10 +202,30 @@ impl Webhook {
 
         let was_fast =
             scenario.receiver == ReceiverMode::Fast && scenario.faults().all(|fault| fault != Fault::ReceiverDown);
-        // With a fast receiver, a change of leader may cause a gap only in a topic that retains fewer messages than one
-        // request holds. The bulk topic retains more.
+        // Below data format 12, a change of leader may cause a gap in a topic that retains fewer messages than one request
+        // holds. The bulk topic retains more.
         if was_fast && gaps().any(|gap| gap.topics.contains(BULK_TOPIC)) {
             self.recorder.report(Violation::RowsOutranWebhook);
+        }
+    }
+
+    /// Checks that the receiver has missed no message that was evicted by number or size, unless a flood may have exceeded
+    /// the backlog.
+    pub(super) fn check_backlog(&self, scenario: &Scenario) {
+        if scenario.floods() {
+            return;
+        }
+        self.recorder.cover(CoveragePoint::WebhookBacklog);
+
+        let topics = Topics::of(scenario);
+        let may_expire = |topic: &str| {
+            topic.starts_with("deleted:") || matches!(topics.retention(topic), Some(Retention::Seconds(_)))
+        };
+        let deliveries = self.deliveries();
+        let gaps = acknowledged(&deliveries).filter_map(|delivery| delivery.body.gap.as_ref());
+        let mut missed = gaps.filter(|gap| gap.reason == "retention").flat_map(|gap| &gap.topics);
+        if let Some(topic) = missed.find(|topic| !may_expire(topic)) {
+            self.recorder.report(Violation::LostDespiteBacklog { topic: topic.clone() });
         }
     }
 

@@ -25,7 +25,7 @@ async fn a_new_cluster_enforces_writer_sequence_numbers_without_reporting_a_data
 }
 
 #[tokio::test]
-async fn nodes_that_bootstrap_together_start_at_format_11() {
+async fn nodes_that_bootstrap_together_start_at_format_12() {
     let peers = [(); 2].map(|()| ReservedAddress::new());
     let [first, second] = peers.each_ref().map(|peer| peer.address.as_str());
     let mut cluster = Cluster::without_nodes(&["--bootstrap-expect", "2", "--join", first, "--join", second]);
@@ -34,17 +34,17 @@ async fn nodes_that_bootstrap_together_start_at_format_11() {
         cluster.nodes[node].spawn();
     }
     cluster.nodes[0].wait_until_serving().await;
-    assert_eq!(format(&cluster, 0).await, json!({ "version": 11, "oldestRelease": "0.4.0" }));
+    assert_eq!(format(&cluster, 0).await, json!({ "version": 12, "oldestRelease": "0.11.0" }));
 }
 
 #[tokio::test]
 async fn upgrading_the_format_reports_the_newest_one() {
     let cluster = Cluster::of(1).await;
     let report = cluster.nodes[0].admin(&["upgrade-format"]).await;
-    assert_eq!(report, "data format 11, which repl 0.4.0 and later can read\n");
+    assert_eq!(report, "data format 12, which repl 0.11.0 and later can read\n");
 }
 
-/// Asks to join as a learner, as a release does that reads formats up to 10. Returns the bytes of the reply.
+/// Asks to join as a learner, as a release does that reads formats up to 11. Returns the bytes of the reply.
 async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
     const ANNOUNCE: u8 = 10;
     const STATUS: u8 = 11;
@@ -61,8 +61,12 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
         let Ok(mut connection) = Connection::accept(&endpoint, stream, |_| None).await else { return };
         while let Some(request) = connection.next_request().await {
             // Position, CPU, cores, connections, version, draining; time; newest format; health report.
-            let status =
-                ((0, None::<f64>, 1, 0, "0.3.0", false), Timestamp::now().as_millisecond().unsigned_abs(), 10_u8, "{}");
+            let status = (
+                (0, None::<f64>, 1, 0, "0.10.0", false),
+                Timestamp::now().as_millisecond().unsigned_abs(),
+                11_u8,
+                "{}",
+            );
             if request.kind == STATUS {
                 let _ = request.replier.respond(postcard::to_vec(&status).expect("encoded").into());
             }
@@ -81,9 +85,9 @@ async fn announce_old_node(cluster: &Cluster, id: u64) -> Vec<u8> {
 async fn a_node_that_cannot_read_the_format_is_told_that_it_is_too_old_to_join() {
     let cluster = Cluster::of(1).await;
     // `AnnounceReply::Expelled`, `Expelled::TooOld`, the format, and the oldest release that reads it.
-    let too_old = postcard::to_vec(&(2_u8, 2_u8, 11_u8, "0.4.0")).expect("encoded");
+    let too_old = postcard::to_vec(&(2_u8, 2_u8, 12_u8, "0.11.0")).expect("encoded");
     assert_eq!(announce_old_node(&cluster, 2).await, too_old);
 
-    cluster.nodes[0].wait_for_log("Node 2 (http://old) is too old to join: upgrade it to repl 0.4.0 or later.").await;
+    cluster.nodes[0].wait_for_log("Node 2 (http://old) is too old to join: upgrade it to repl 0.11.0 or later.").await;
     assert_eq!(cluster.client.view(cluster.url(0)).await.expect("a view").ids(|_| true), [1]);
 }

@@ -29,6 +29,8 @@ async fn messages_arrive_in_order_through_an_outage_of_the_receiver_and_the_deat
     let mut cluster = receiver.cluster(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
+    cluster.client.ensure_topic_with_retention(cluster.url(follower), "orders:0", 0).await;
+    cluster.client.ensure_topic_with_retention(cluster.url(follower), "orders:1", 5).await;
     cluster.client.publish(cluster.url(follower), "other", json!("unmatched")).await;
     publish(&cluster, follower, 1..=10).await;
     receiver.wait_for(10).await;
@@ -52,7 +54,7 @@ async fn messages_arrive_in_order_through_an_outage_of_the_receiver_and_the_deat
 }
 
 #[tokio::test]
-async fn a_failing_webhook_causes_a_health_warning_and_later_gets_a_gap_for_evicted_messages() {
+async fn a_failing_webhook_causes_a_health_warning_and_gets_evicted_messages_after_a_restart_or_a_restore() {
     let receiver = Receiver::start().await;
     let mut cluster = receiver.cluster(1).await;
     let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
@@ -80,7 +82,7 @@ async fn a_failing_webhook_causes_a_health_warning_and_later_gets_a_gap_for_evic
     fs::write(&receiver.secret_file, format!("{SECRET}\n{SECRET}{SECRET}\n")).expect("written");
     receiver.answer_with(|_| 204);
     cluster.nodes[0].start().await;
-    assert_eq!(receiver.wait_for(9).await, [json!(["orders:0"]), json!(6), json!(9)]);
+    assert_eq!(receiver.wait_for(9).await, [0, 3, 6, 9]);
     let signatures = receiver.requests().pop().expect("a request").headers["webhook-signature"].clone();
     assert_eq!(signatures.to_str().expect("ASCII").split(' ').count(), 2);
 
@@ -89,7 +91,7 @@ async fn a_failing_webhook_causes_a_health_warning_and_later_gets_a_gap_for_evic
     cluster.nodes[0].wipe();
     assert_eq!(cluster.nodes[0].run(&["backup", "restore", &backup_file]).await.0, Some(0));
     cluster.nodes[0].start().await;
-    assert_eq!(receiver.wait_for(0).await[3..], [json!([]), json!(0)]);
+    assert_eq!(receiver.wait_for(0).await[4..], [json!([]), json!(0)]);
     assert!(receiver.requests().iter().any(|request| request.body["gap"]["reason"] == "epoch"));
 }
 
@@ -111,25 +113,60 @@ async fn a_retry_after_a_failure_includes_messages_evicted_by_count_but_not_expi
     drop(paused);
     receiver.wait_for_refused(1).await;
     receiver.answer_with(|_| 204);
-    assert_eq!(receiver.wait_for(3).await[1..], [json!(["orders:1", "orders:2"]), json!(0), json!(3)]);
+
+    let (gaps, values): (Vec<_>, Vec<_>) = receiver.wait_for(3).await.into_iter().partition(Value::is_array);
+    assert_eq!(values, [5, 0, 3]);
+    assert_eq!(Vec::from_iter(gaps.iter().filter_map(Value::as_array).flatten()), ["orders:1", "orders:2"]);
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_receiver_that_is_down_later_gets_the_messages_that_their_topic_has_evicted() {
+async fn a_receiver_that_is_down_gets_a_gap_only_for_what_exceeds_the_backlog() {
+    const BACKLOG_BYTES_MAX: u64 = 32 * 1024 * 1024;
+    const MESSAGES: u64 = 600;
     let receiver = Receiver::start().await;
-    let cluster = receiver.cluster(1).await;
-    cluster.client.ensure_topic_with_retention(cluster.url(0), "orders:0", 1).await;
-    publish(&cluster, 0, [0].into_iter()).await;
-    receiver.wait_for(0).await;
+    let mut cluster = receiver.cluster(1).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
     receiver.answer_with(|_| 502);
-    publish(&cluster, 0, [3, 6].into_iter()).await;
+    client.ensure_topic_with_retention(&url, "orders:large", 1).await;
+    for number in 0..MESSAGES {
+        client.publish(&url, "orders:large", json!(format!("{number:060000}"))).await;
+    }
+    publish(&cluster, 0, 1..=1).await;
 
-    // Only a receiver that counts as down is probed with an empty batch.
-    receiver.wait_until_refused(|body| *body == json!({ "messages": [] })).await;
-    publish(&cluster, 0, [9, 12].into_iter()).await;
+    cluster.kill_and_restart_all().await;
+    let backlog_bytes = async || client.metric(&url, "repl_webhook_backlog_bytes").await;
+    assert!((BACKLOG_BYTES_MAX - 61_000..=BACKLOG_BYTES_MAX).contains(&backlog_bytes().await.expect("a metric")));
     receiver.answer_with(|_| 204);
-    assert_eq!(receiver.wait_for(12).await, [0, 3, 6, 9, 12]);
+
+    let values = receiver.wait_for(1).await;
+    let numbers: Vec<u64> = values.iter().filter_map(|value| value.as_str()?.parse().ok()).collect();
+    assert_eq!(values[0], json!(["orders:large"]));
+    assert_eq!(numbers, Vec::from_iter(MESSAGES - 559..MESSAGES));
+    wait_until("the backlog is freed", async || backlog_bytes().await.filter(|bytes| *bytes == 0)).await;
+}
+
+#[tokio::test]
+async fn the_backlog_is_freed_when_no_node_has_a_webhook_and_a_later_webhook_gets_a_gap() {
+    let receiver = Receiver::start().await;
+    receiver.answer_with(|_| 502);
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.add(&receiver.arguments()).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
+    let backlog_bytes = async || client.metric(&url, "repl_webhook_backlog_bytes").await;
+    client.ensure_topic_with_retention(&url, "orders:0", 1).await;
+    publish(&cluster, 0, [0, 3].into_iter()).await;
+    receiver.wait_for_refused(1).await;
+    assert!(backlog_bytes().await > Some(0));
+
+    cluster.nodes[0].set_arguments(&[]);
+    cluster.kill_and_restart_all().await;
+    wait_until("the backlog is freed", async || backlog_bytes().await.filter(|bytes| *bytes == 0)).await;
+
+    receiver.answer_with(|_| 204);
+    cluster.nodes[0].set_arguments(&receiver.arguments());
+    cluster.kill_and_restart_all().await;
+    assert_eq!(receiver.wait_for(3).await, [json!(["orders:0"]), json!(3)]);
 }
 
 #[tokio::test]

@@ -9,15 +9,22 @@ use std::time::Duration;
 use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use super::{Database, finding, wait_until_resolved};
-use crate::support::cluster::{Cluster, Receiver, STABLE_LEADER, Subscriber, wait_until, with_timeout};
+use super::{Database, finding};
+use crate::support::cluster::{Cluster, Receiver, Subscriber, wait_until};
+
+/// How many rows of 60 kB exceed the backlog by several batches.
+const LARGE_ROWS: usize = 700;
 
 impl Database {
     /// New topics keep one message.
     async fn cluster_beside(&self, receiver: &Receiver) -> Cluster {
         self.cluster(1, &[&receiver.arguments()[..], &["--auto-create", "--max-messages", "1"]].concat()).await
+    }
+
+    async fn insert_more_than_the_backlog_holds(&self) {
+        let rows = format!("select 'orders:large', to_json(repeat('x', 60000)) from generate_series(1, {LARGE_ROWS})");
+        self.postgres.query(&format!("insert into repl_outbox (topic, value) {rows}")).await;
     }
 
     /// In one transaction.
@@ -111,42 +118,34 @@ async fn a_receiver_that_is_down_stops_no_row_and_misses_none() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_lagging_webhook_applies_backpressure_to_the_outbox_and_health_reports_it() {
-    // More than the webhook reads ahead.
-    const ROWS: usize = 600;
-    // Slow, but not down, however long the rows take.
-    const RESPONSE_TIME: Duration = Duration::from_secs(5);
+async fn rows_wait_while_the_backlog_is_full_and_the_receiver_misses_none() {
+    const OTHER_MESSAGES: usize = 10;
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let cluster = database.cluster_beside(&receiver).await;
-    let mut paused = Some(receiver.pause().await);
-    let rows = format!("select 'orders:large', to_json(repeat('x', 60000)) from generate_series(1, {ROWS})");
-    database.postgres.query(&format!("insert into repl_outbox (topic, value) {rows}")).await;
+    let paused = receiver.pause().await;
+    database.insert_more_than_the_backlog_holds().await;
     database.insert_into("chat", 1..=1).await;
     database.insert_into("orders:last", 1..=1).await;
 
-    let held = async {
-        loop {
-            let held = wait_until("a finding", async || finding(&cluster, "outbox_held").await);
-            if let Ok(held) = timeout(RESPONSE_TIME, held).await {
-                break held;
-            }
-            drop(paused.take());
-            paused = Some(receiver.pause().await);
-        }
-    };
-    let held = with_timeout("a finding", held).await;
-    assert_eq!(held["cause"], r#"a row of topic "orders:large" would evict what the webhook has yet to deliver"#);
+    let backlog_bytes = async || cluster.client.metric(cluster.url(0), "repl_webhook_backlog_bytes").await;
+    wait_until("the backlog is full", async || backlog_bytes().await.filter(|bytes| *bytes > 24 << 20)).await;
     cluster.client.get(cluster.url(0), "/topics/chat").await.expect(404);
+
+    // Other publishers don't wait, and push no row out of the backlog.
+    for _ in 0..OTHER_MESSAGES {
+        cluster.client.publish(cluster.url(0), "orders:other", json!(["x".repeat(60_000)])).await;
+    }
+
     drop(paused);
     let values = receiver.wait_for(1).await;
-    assert_eq!((values.len(), values.iter().filter(|value| value.is_string()).count()), (ROWS + 1, ROWS));
-    wait_until_resolved(&cluster, "outbox_held").await;
+    assert_eq!(values.iter().filter(|value| value.is_string()).count(), LARGE_ROWS);
+    assert_eq!(values.len(), LARGE_ROWS + OTHER_MESSAGES + 1);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn after_a_leader_crash_the_webhook_gets_a_gap_for_evicted_undelivered_rows_and_then_the_rest() {
+async fn evicted_rows_reach_the_receiver_after_a_crash() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     let mut cluster = database.cluster_beside(&receiver).await;
@@ -158,9 +157,7 @@ async fn after_a_leader_crash_the_webhook_gets_a_gap_for_evicted_undelivered_row
     cluster.nodes[0].start().await;
     database.wait_until_no_row_waits().await;
     drop(paused);
-    let values = receiver.wait_for(1_000).await;
-    assert_eq!(values[0], json!(["orders:a"]));
-    assert_eq!(values[1..], Vec::from_iter(10..=1_000));
+    assert_receives_all(&receiver, 1_000).await;
 }
 
 #[tokio::test]
@@ -184,73 +181,12 @@ async fn a_burst_reaches_the_receiver_in_order_through_a_crash_and_a_restart() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_burst_after_one_failed_request_still_waits_and_survives_a_crash() {
+async fn rows_do_not_wait_for_a_receiver_that_is_down_even_if_the_backlog_is_full() {
     let database = Database::new().await;
     let receiver = Receiver::start().await;
     receiver.answer_with(|_| 502);
-    let mut cluster = database.cluster(1, &[&receiver.arguments()[..], &["--auto-create"]].concat()).await;
-    database.insert_into("orders:a", 1..=1).await;
-    receiver.wait_until_refused(|_| true).await;
-
-    let paused = receiver.pause().await;
-    database.insert_into("orders:a", 2..=1_500).await;
-    wait_until("a finding", async || finding(&cluster, "outbox_held").await).await;
-    cluster.nodes[0].kill();
-
-    drop(paused);
-    receiver.answer_with(|_| 204);
-    cluster.nodes[0].start().await;
-    assert_receives_all(&receiver, 1_500).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn outbox_rows_stop_waiting_for_a_webhook_that_is_down() {
-    let database = Database::new().await;
-    let receiver = Receiver::start().await;
-    receiver.answer_with(|_| 502);
-    let cluster = database.cluster(1, &[&receiver.arguments()[..], &["--auto-create"]].concat()).await;
-    database.insert_into("orders:a", 1..=1_500).await;
+    let cluster = database.cluster_beside(&receiver).await;
+    database.insert_more_than_the_backlog_holds().await;
     database.wait_until_no_row_waits().await;
     assert!(!cluster.nodes[0].log().contains("no longer waits"), "the rows have used up their time");
-}
-
-/// What a leader logs when it delays a planned leader change.
-const FLUSHING: &str = "waiting for the webhook to deliver";
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_node_flushes_buffered_outbox_rows_to_the_webhook_before_it_stops() {
-    let database = Database::new().await;
-    let receiver = Receiver::start().await;
-    let mut cluster = database.cluster_beside(&receiver).await;
-    let paused = receiver.pause().await;
-    database.insert_into("orders:a", 1..=500).await;
-    database.wait_until_no_row_waits().await;
-    cluster.nodes[0].signal(Signal::TERM);
-    cluster.nodes[0].wait_for_log(FLUSHING).await;
-    database.insert_into("orders:a", 501..=1_000).await;
-    drop(paused);
-    assert_eq!(cluster.nodes[0].wait_for_exit().await.0, Some(0));
-    cluster.nodes[0].start().await;
-    assert_receives_all(&receiver, 1_000).await;
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_leader_flushes_buffered_outbox_rows_to_the_webhook_before_a_leadership_transfer() {
-    let database = Database::new().await;
-    let receiver = Receiver::start().await;
-    let arguments = [&receiver.arguments()[..], &STABLE_LEADER, &["--auto-create", "--max-messages", "1"]].concat();
-    let cluster = database.cluster(3, &arguments).await;
-    let paused = receiver.pause().await;
-    database.insert_into("orders:a", 1..=300).await;
-    database.wait_until_no_row_waits().await;
-    let respond = async {
-        cluster.nodes[0].wait_for_log(FLUSHING).await;
-        drop(paused);
-        database.insert_into("orders:a", 301..=600).await;
-    };
-    tokio::join!(cluster.nodes[1].admin(&["transfer-leader"]), respond);
-    assert_receives_all(&receiver, 600).await;
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use reqwest::Method;
 
+use crate::support::backup::save_backup;
 use crate::support::cluster::{Cluster, Node, ReservedAddress};
 use crate::support::files::collect;
 
@@ -55,6 +56,21 @@ async fn a_node_that_has_required_credentials_starts_without_them_only_if_it_is_
 
     node.set_arguments(&["--insecure"]);
     node.start().await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_restored_from_the_backup_of_a_protected_one_needs_a_key_too() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    let secret = cluster.write_token_secret();
+    cluster.add(&[KEY, &secret]).await;
+    let (backup, _) = save_backup(&cluster, 0).await;
+
+    let mut restored = cluster.unlisted_node("restored", &[]);
+    assert_eq!(restored.run(&["backup", "restore", backup.to_str().expect("UTF-8")]).await.0, Some(0));
+    assert_refuses_to_start(&mut restored).await;
+
+    restored.set_arguments(&[KEY, &secret]);
+    restored.start().await;
 }
 
 #[tokio::test]

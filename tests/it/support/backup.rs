@@ -36,6 +36,28 @@ pub(crate) fn roll_back(node: &Node, to: &Path) {
     copy_dir(to, &node.data_dir());
 }
 
+/// Copies the data directories of all nodes at one point in time.
+pub(crate) async fn snapshot_all(cluster: &Cluster) -> Vec<PathBuf> {
+    for node in &cluster.nodes {
+        node.suspend().await;
+    }
+    let copies: Vec<_> = (0..cluster.nodes.len()).map(|node| cluster.path(&format!("snapshot-{node}"))).collect();
+    for (node, copy) in cluster.nodes.iter().zip(&copies) {
+        copy_dir(&node.data_dir(), copy);
+    }
+    cluster.nodes.iter().for_each(|node| node.signal(Signal::CONT));
+    copies
+}
+
+/// Kills all nodes, and starts them from the copies that [`snapshot_all`] has made.
+pub(crate) async fn roll_back_all(cluster: &mut Cluster, copies: &[PathBuf]) {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for (node, copy) in cluster.nodes.iter().zip(copies) {
+        roll_back(node, copy);
+    }
+    cluster.start_all().await;
+}
+
 /// Strips the cluster's epoch from ids (`<epoch>-<position>`), so that messages of different clusters can be compared.
 pub(crate) fn without_epoch(messages: &[Message]) -> Vec<Message> {
     let strip = |message: &Message| {

@@ -23,7 +23,7 @@ class Delivered:
     """The positions of the newest delivered messages.
 
     Usually there is only one. An older position is kept too if the newest one doesn't cover it, as when a restore has
-    changed the epoch, or a disk rollback has made a node reuse cursors.
+    changed the epoch, or a disk rollback has made a node of 0.10.0 reuse cursors.
 
     It needs no lock: a position is removed only after one that covers it has been added.
     """

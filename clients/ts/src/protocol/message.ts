@@ -45,7 +45,7 @@ export interface Gap {
   readonly topics: readonly string[]
 }
 
-/** Whether the cluster has gone back within its epoch, as with a restored volume. New messages then reuse cursors. */
+/** Whether the cluster has gone back within its epoch, as with a restored volume. */
 export function isRollback({reason, requested, firstAvailable}: Gap): boolean {
   return reason === 'epoch' && isSameEpoch(requested, firstAvailable)
 }

@@ -141,8 +141,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   /** Returns `false` if the subscriber skips the message. */
   const deliver = (subscriber: Subscriber, message: Message, id: Cursor): boolean => {
     // `markReady` may have set `after` to a message that the node didn't have yet, assuming that the node was lagging.
-    // If the node was restored from an old disk instead, it reuses cursors for new messages. Stop skipping at the first
-    // message that is newer by cursor or by creation time.
+    // If the node was restored from an old disk instead, it may reuse cursors below data format 12. Stop skipping at the
+    // first message that is newer by cursor or by creation time.
     if (subscriber.after === subscriber.newest?.id && isNewer(message, subscriber.newest)) subscriber.after = undefined
     if (!advance(subscriber, id, message.topic)) return false
 
@@ -220,7 +220,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
     for (const subscriber of candidates) {
       unsettle(subscriber)
-      // A node that was restored from an old disk reuses cursors for new messages, so stop filtering out duplicates.
+      // A node that was restored from an old disk sends its retained messages again, so stop filtering out duplicates.
       if (isRollback(gap)) {
         subscriber.after = undefined
         subscriber.start = undefined

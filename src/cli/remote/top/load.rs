@@ -229,7 +229,7 @@ pub(super) mod tests {
             "timeMs": seconds * 1_000,
             "cluster": {
                 "cluster": "c", "node": source, "leader": 1, "term": 3,
-                "format": { "version": 11, "oldestRelease": "0.4.0" },
+                "format": { "version": 12, "oldestRelease": "0.11.0" },
                 "nodes": [
                     { "id": 1, "role": "leader", "state": "up", "applied": messages + 5, "lag": 0, "cpu": 0.25,
                       "connections": 7, "clientUrl": "http://a:1", "cores": 2, "version": "1" },

@@ -203,9 +203,13 @@ impl Cluster {
         file.to_str().expect("a UTF-8 path").to_owned()
     }
 
-    /// Kills all nodes, and starts them all before waiting for any, as they need each other.
     pub(crate) async fn kill_and_restart_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::kill);
+        self.start_all().await;
+    }
+
+    /// Starts all nodes before waiting for any, as they need each other.
+    pub(crate) async fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::spawn);
         for node in &mut self.nodes {
             node.wait_until_serving().await;

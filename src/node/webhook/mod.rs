@@ -1,4 +1,6 @@
-//! The webhook's progress: its replicated cursor, and the status that only the leader knows.
+//! The webhook's topics and cursor in the replicated state, and the status that only the leader knows.
+
+mod feed;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -6,23 +8,28 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::feed::{FeedPage, LostMessages, WebhookFeed};
+use super::stream::LEADER_TIMEOUT;
 use super::wire::AskWebhook;
 use super::write::WriteError;
-use super::{AdminCommandError, CpuAccount, Node};
+use super::{AdminCommandError, CpuAccount, Inner, Node};
+use crate::control::webhook::should_set_topics;
 use crate::domain::{Cursor, NodeId, Position, Selection, Timestamp, TopicName};
 use crate::rpc::Channel;
-use crate::state::{Command, HistoryScan, Machine, Missed, WantedMessages};
+use crate::state::{Command, FormatVersion, HistoryScan, Machine, Missed, View, WantedMessages};
 
 /// How long to wait for the leader's response.
 const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the webhook of this node shares with the operator and the health checks.
+/// What the webhook of this node shares with the operator, the health checks and the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct WebhookState {
     status: Mutex<WebhookStatus>,
+    /// The cursor up to which the receiver has acknowledged everything. `None` unless this node leads.
+    pub(crate) acknowledged: watch::Sender<Option<Cursor>>,
     /// The undeliverable message or gap that the operator has asked the webhook to skip.
     delivery_to_skip: Mutex<Option<StuckDelivery>>,
     skip_requested: Notify,
@@ -45,10 +52,9 @@ pub(crate) struct WebhookStatus {
     /// help. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) receiver_accepts_other_messages: bool,
-    /// Whether the receiver has failed for so long that neither the outbox nor a stopping leader waits for
-    /// it. This field isn't sent to other nodes.
+    /// When the receiver last acknowledged a message. This field isn't sent to other nodes.
     #[serde(skip)]
-    pub(crate) is_down: bool,
+    pub(crate) acknowledged_at: Option<Instant>,
     /// The status of the last response or the error, and its time.
     pub(crate) last_answer: Option<(Timestamp, String)>,
     /// The most recent loss of messages.
@@ -74,7 +80,6 @@ impl WebhookStatus {
     pub(crate) fn clear_failure(&mut self) {
         self.failure = None;
         self.stuck = None;
-        self.is_down = false;
     }
 
     pub(crate) fn lag(&self) -> Duration {
@@ -137,25 +142,42 @@ impl Node {
         ))
     }
 
-    /// Why the message that a topic had at this position is gone. `None` if it isn't.
-    pub(crate) fn message_loss_reason(&self, topic: &TopicName, position: Position) -> Option<Missed> {
-        self.inner.consensus.replica().read(|machine| machine.loss_reason(topic, position))
+    /// Why a message was deleted, or has expired. `None` if it hasn't.
+    pub(crate) fn removal_reason(
+        &self,
+        topic: &TopicName,
+        position: Position,
+        created_at: Timestamp,
+    ) -> Option<Missed> {
+        self.inner.consensus.replica().read(|machine| machine.removal_reason(topic, position, created_at))
     }
 
-    /// Whether an evicted message that was published at `created_at` had to make room for newer messages. Otherwise it
-    /// has expired, or its topic was emptied.
-    pub(crate) fn was_evicted_by_newer_messages(&self, topic: &TopicName, created_at: Timestamp) -> bool {
-        self.inner.consensus.replica().read(|machine| machine.was_evicted_by_newer_messages(topic, created_at))
+    /// Writes this node's webhook topics to the replicated state, if that is due. After a failure, the next call tries again.
+    pub(super) async fn replicate_webhook_topics(&self) {
+        let Inner { consensus, observer, settings, .. } = &*self.inner;
+        let own = &settings.webhook_topics;
+        let differing = |machine: &Machine| {
+            let replicated = machine.webhook_topics();
+            (machine.format() >= FormatVersion::V12 && replicated != own).then(|| replicated.clone())
+        };
+
+        if let Some(replicated) = consensus.replica().read(differing)
+            && should_set_topics(&observer.state(), own, &replicated)
+        {
+            let _ =
+                Box::pin(self.write(&Command::SetWebhookTopics(own.clone()), Instant::now() + LEADER_TIMEOUT)).await;
+        }
+    }
+
+    /// Whether the backlog is full, or `None` if the cluster doesn't keep one for this node's webhook yet.
+    pub(crate) fn is_webhook_backlog_full(&self) -> Option<bool> {
+        let is_kept = |machine: &Machine| *machine.webhook_topics() == self.inner.settings.webhook_topics;
+        self.inner.consensus.replica().read(|machine| is_kept(machine).then(|| machine.is_webhook_backlog_full()))
     }
 
     /// The cursor after which the next leader's webhook would resume.
     pub(crate) fn webhook_cursor(&self) -> Option<Cursor> {
         self.inner.consensus.replica().read(Machine::webhook_cursor)
-    }
-
-    /// The position up to which the webhook's deliveries are recorded in the replicated state, regardless of the epoch.
-    pub(crate) fn webhook_position(&self) -> Position {
-        self.webhook_cursor().map_or(Position::ZERO, |cursor| cursor.position)
     }
 
     /// The cursor after which the webhook resumes. If the cluster has none yet, this saves a cursor before the first
@@ -173,7 +195,8 @@ impl Node {
 
         let replica = self.inner.consensus.replica();
         let mut scan =
-            HistoryScan::new(Arc::new(selection.clone()), WantedMessages::Since(since), self.cursor().position);
+            HistoryScan::new(Arc::new(selection.clone()), WantedMessages::Since(since), self.cursor().position)
+                .with_view(View::WithBacklog);
         let start = loop {
             match replica.read(|machine| scan.step(machine)) {
                 ControlFlow::Continue(work) => self.charge_cpu_time(CpuAccount::default(), work).await,
