@@ -29,7 +29,7 @@ pub(super) async fn restore(testbed: &Testbed, topics: &Topics, stored: &StoredS
     let file = save(testbed, 0).await?;
 
     let client = Client::new();
-    let mut node = Node::new(&testbed.cluster.path("restored"), &[]);
+    let mut node = Node::new(&testbed.cluster.path("restored"), &["--insecure"]);
     node.set_program(&testbed.program);
     run(testbed, &node, &["backup", "restore", &file]).await?;
     let url = node.start().await.url;

@@ -95,13 +95,13 @@ pub(super) async fn run_scenario(testbed: &mut Testbed) {
     // The logs are searched for false alarms of different data, which means nothing unless the nodes have compared it.
     let after_faults = testbed.committed_index().await;
     Box::pin(run.finish(testbed)).await;
+    if let Some(webhook) = &testbed.webhook {
+        webhook.check_backlog(&scenario);
+    }
     if testbed.cluster.nodes.len() > 1 {
         testbed.wait_until_compared(after_faults).await;
     }
 
-    if let Some(webhook) = &testbed.webhook {
-        webhook.check_backlog(&scenario);
-    }
     if scenario.has(Feature::Backups) {
         volumes::restore(testbed).await;
     }

@@ -1,7 +1,7 @@
 //! Rolling upgrades from the last release, and rollbacks to it.
 
-use std::env;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use serde_json::json;
 
@@ -138,8 +138,9 @@ async fn an_ephemeral_node_joins_the_last_release_and_stays_ephemeral_through_a_
 /// Starts a node of each program. They require tokens.
 async fn mixed_cluster(programs: &[PathBuf], arguments: &[&str]) -> Cluster {
     let mut cluster = Cluster::without_nodes(arguments);
-    let secret = cluster.write_token_secret();
-    cluster.configure(vec![format!("--token-secret-file={secret}")], None);
+    let secret = cluster.path("token-secret");
+    fs::write(&secret, tokens::SECRET).expect("written");
+    cluster.configure(vec![format!("--token-secret-file={}", secret.display())], None);
     for program in programs {
         let node = cluster.prepare_next();
         cluster.nodes[node].set_program(program);
