@@ -176,11 +176,11 @@ test('a cursor of another epoch gets its gap beside a current one', async () => 
   expect(await Promise.all(seen)).toEqual([['gap', 1], []])
 })
 
-test('after the gap of a cluster that was rolled back, messages with reused cursors arrive', async () => {
+test('after the gap of a cluster that was rolled back, the retained and the new messages arrive', async () => {
   const client = start({url: (await startNode('--auto-create')).url})
   const {id} = await client.publish('news', 1)
   const seen = await catchUp(client, 'news', {from: {after: `${id}000`}})
   await client.publish('news', 2)
-  await until('the message', () => seen[1])
-  expect(seen).toEqual(['gap', 2])
+  await until('both messages', () => seen[2])
+  expect(seen).toEqual(['gap', 1, 2])
 })
