@@ -104,8 +104,7 @@ test('topic policies (defaults by pattern) are created, changed and deleted', {s
   const kept = {expireAfterSeconds: 90 * 86_400, endAfterSeconds: 120, endPermission: 'manage', presenceLog: 'visits'}
   const {warning, ...policy} = await node.get('/policies/orders:*')
   assert.match(warning, /`presence` is off/)
-  const retention = {maxMessages: 0, maxAgeSeconds: kept.expireAfterSeconds}
-  assert.deepEqual(policy, {pattern: 'orders:*', retention, autoCreate: true, ...kept})
+  assert.deepEqual(policy, {pattern: 'orders:*', retention: {maxMessages: 0}, autoCreate: true, ...kept})
   await page.getByText('Presence log: visits').waitFor()
   await press(page, 'Delete the policy for orders:*')
   await press(page, 'Delete')
